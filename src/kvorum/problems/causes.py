@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 
 from kvorum.core.problems import ObjectType, Problem, Severity
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 
 _PARTICULARS = frozenset(
     {"node", "vmid", "job", "address", "addresses", "name", "guests", "command", "remedy"}
@@ -57,8 +57,8 @@ class Cause:
 
     id: str
     """The code of its entries, a colon, and a word that stays the same while the problem lasts."""
-    entries: list[Finding] = field(default_factory=list)
-    consequences: list[Finding] = field(default_factory=list)
+    entries: list[Entry] = field(default_factory=list)
+    consequences: list[Entry] = field(default_factory=list)
 
 
 def risks_data(problem: Problem) -> bool:
@@ -77,7 +77,7 @@ def awaited_node(problem: Problem, around: Surroundings) -> str:
     return ""
 
 
-def by_cause(findings: Iterable[Finding], around: Surroundings) -> list[Cause]:
+def by_cause(findings: Iterable[Entry], around: Surroundings) -> list[Cause]:
     """Returns the causes in the order of their first entries. Each finding belongs to exactly one."""
     findings = list(findings)
     bridgeless = {f.problem.object.id: cause_id(f.problem) for f in findings if f.problem.code == "no-bridge"}

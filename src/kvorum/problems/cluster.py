@@ -24,7 +24,7 @@ _FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-ol
 """The codes whose messages begin with "If node ... fails"."""
 
 
-class Finding(NamedTuple):
+class Entry(NamedTuple):
     """A problem, and the nodes on which it shows."""
 
     problem: Problem
@@ -33,7 +33,7 @@ class Finding(NamedTuple):
 
 def reported(
     local: str, membership: Membership, versions: NodeVersions, reports: Mapping[str, bytes]
-) -> Iterator[Finding]:
+) -> Iterator[Entry]:
     """Yields the problems that the nodes have published, and an entry for each node without a report.
 
     ``local`` is the node that answers. The last report of an offline node is ignored.
@@ -41,17 +41,17 @@ def reported(
     advertised = {entry.node: entry.advertised for entry in versions.nodes}
     too_old = versions.too_old(_REPORTS_SINCE)
     if not membership.quorate:
-        yield Finding(_read_only(local, membership.reason), (local,))
+        yield Entry(_read_only(local, membership.reason), (local,))
     for node in sorted({local, *membership.nodes}):
         if node != local and not membership.is_online(node):
-            yield Finding(_offline(node), (node,))
+            yield Entry(_offline(node), (node,))
         elif node in too_old:
-            yield Finding(_too_old(node, advertised[node].version), (node,))
+            yield Entry(_too_old(node, advertised[node].version), (node,))
         elif (problems := report.decode(node, reports.get(node, b""))) is None:
-            yield Finding(_silent(node), (node,))
+            yield Entry(_silent(node), (node,))
         else:
             current = (problem for problem in problems if not _is_overtaken(problem, membership))
-            yield from (Finding(problem, (node,)) for problem in current)
+            yield from (Entry(problem, (node,)) for problem in current)
 
 
 def _is_overtaken(problem: Problem, membership: Membership) -> bool:
@@ -110,7 +110,7 @@ def _silent(node: str) -> Problem:
     )
 
 
-def versions_differ(versions: NodeVersions) -> Iterator[Finding]:
+def versions_differ(versions: NodeVersions) -> Iterator[Entry]:
     """Yields one entry if some nodes run an older version of Kvorum than others."""
     if older := tuple(entry.node for entry in versions.outdated()):
         names, newest = ", ".join(older), versions.newest()
@@ -122,10 +122,10 @@ def versions_differ(versions: NodeVersions) -> Iterator[Finding]:
             remedy=f"Upgrade these nodes to {newest}, one after the other.",
             values={"nodes": names, "version": newest},
         )
-        yield Finding(problem, older)
+        yield Entry(problem, older)
 
 
-def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[Finding]:
+def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[Entry]:
     """Yields the storages that are nearly full. ``records`` has the storages of each online node."""
     percents: dict[tuple[str, str], dict[str, int]] = defaultdict(dict)
     for node, node_records in records.items():
@@ -144,10 +144,10 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[Fi
             "'qm disk leftovers' lists what failovers have left. Guests pause when their storage is full.",
             values={"storage": storage, "percent": percent},
         )
-        yield Finding(problem, tuple(sorted(by_node)))
+        yield Entry(problem, tuple(sorted(by_node)))
 
 
-def faulty_links(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
+def faulty_links(reports: Mapping[str, watch.Report]) -> Iterator[Entry]:
     """Yields the faults of Corosync's links. ``reports`` has the measurements of each online node.
 
     One loose cable breaks a node's link to all other nodes. So the node that is part of the most faults gets
@@ -163,7 +163,7 @@ def faulty_links(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
             peers = sorted(name for pair in remaining if node in pair for name in pair if name != node)
             remaining = [pair for pair in remaining if node not in pair]
             problem = _LINK_FAULTS[kind](node, link, ", ".join(peers))
-            yield Finding(problem, tuple(sorted((node, *peers))))
+            yield Entry(problem, tuple(sorted((node, *peers))))
 
 
 def _link_down(node: str, link: int, peers: str) -> Problem:
@@ -203,10 +203,10 @@ def _link_slow(node: str, link: int, peers: str) -> Problem:
 _LINK_FAULTS = {"link-down": _link_down, "link-loss": _link_loss, "link-slow": _link_slow}
 
 
-def wrong_clocks(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
+def wrong_clocks(reports: Mapping[str, watch.Report]) -> Iterator[Entry]:
     """Yields the clocks that differ from the others. ``reports`` has the measurements of each online node."""
-    single: dict[str, Finding] = {}
-    pairs: dict[tuple[str, ...], Finding] = {}
+    single: dict[str, Entry] = {}
+    pairs: dict[tuple[str, ...], Entry] = {}
     for reporter, measured in reports.items():
         ahead_ms = {reporter: 0.0} | {row.to: row.ahead_ms for row in measured.clocks}
         for warning in measured.warnings:
@@ -215,10 +215,10 @@ def wrong_clocks(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
                 continue
             if len(nodes) == 1:
                 seconds = _seconds(ahead_ms[nodes[0]] - median(ahead_ms.values()))
-                single.setdefault(nodes[0], Finding(_clock_wrong(nodes[0], seconds), nodes))
+                single.setdefault(nodes[0], Entry(_clock_wrong(nodes[0], seconds), nodes))
             else:
                 seconds = _seconds(ahead_ms[nodes[0]] - ahead_ms[nodes[1]])
-                pairs.setdefault(nodes, Finding(_clocks_differ(nodes, seconds), nodes))
+                pairs.setdefault(nodes, Entry(_clocks_differ(nodes, seconds), nodes))
     yield from single.values()
     yield from (finding for nodes, finding in pairs.items() if single.keys().isdisjoint(nodes))
 

@@ -11,7 +11,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.guests.registry import owners
 from kvorum.problems import cluster
 from kvorum.problems.causes import Surroundings
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
 from kvorum.replication.jobs.config import jobs
 from kvorum.storage import StorageEntry, read_records
@@ -23,7 +23,7 @@ from kvorum.store.node_versions import node_versions
 
 def listed(
     store: Store, reports: Mapping[str, bytes], is_allowed: Rights, only_node: str | None = None
-) -> list[Finding]:
+) -> list[Entry]:
     """Returns the list for one user. ``reports`` has what each node has published under ``report.KEY``."""
     guests = cache(store.guests)
     placement = Placement(
@@ -42,7 +42,7 @@ def surroundings(store: Store) -> Surroundings:
     return Surroundings(absent, targets)
 
 
-def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Finding]:
+def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     membership, versions = store.membership, node_versions(store)
     online = {store.node, *membership.online}
     measured = watch.decode({n: data for n, data in store.published(watch.KEY).items() if n in online})

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, ObjectType, Problem, Severity
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.report import urgency
 from kvorum.storage import StorageEntry
 
@@ -54,13 +54,13 @@ def may_see(is_allowed: Rights, object: Object) -> bool:
 
 
 def listing(
-    findings: Iterable[Finding], is_allowed: Rights, placement: Placement, only_node: str | None = None
-) -> list[Finding]:
+    findings: Iterable[Entry], is_allowed: Rights, placement: Placement, only_node: str | None = None
+) -> list[Entry]:
     """Returns a user's list, the most urgent entry first. Equal problems of several nodes become one entry.
 
     ``only_node`` limits the list to the problems of that node, and those that show on that node.
     """
-    visible, hidden = list[Finding](), list[Finding]()
+    visible, hidden = list[Entry](), list[Entry]()
     for finding in findings:
         (visible if may_see(is_allowed, finding.problem.object) else hidden).append(finding)
     nodes: dict[Problem, set[str]] = defaultdict(set)
@@ -71,15 +71,15 @@ def listing(
     for finding in (*visible, *stand_ins):
         nodes[finding.problem].update(finding.nodes)
     entries = [
-        Finding(problem, tuple(sorted(nodes[problem])))
+        Entry(problem, tuple(sorted(nodes[problem])))
         for problem in sorted(nodes, key=urgency)
         if only_node is None or only_node in nodes[problem] or problem.object == Object.node(only_node)
     ]
     rest = entries[MAX_ENTRIES:]
-    return entries[:MAX_ENTRIES] + ([Finding(_too_long(rest), ())] if rest else [])
+    return entries[:MAX_ENTRIES] + ([Entry(_too_long(rest), ())] if rest else [])
 
 
-def _replacements(hidden: list[Finding], is_allowed: Rights, placement: Placement) -> Iterator[Finding]:
+def _replacements(hidden: list[Entry], is_allowed: Rights, placement: Placement) -> Iterator[Entry]:
     """Yields an entry for each of the user's guests and storages on a node whose state is in doubt."""
     unreachable = {f.problem.object.id for f in hidden if f.problem.code in _UNREACHABLE}
     in_doubt = unreachable | {f.problem.object.id for f in hidden if f.problem.code in _INCOMPLETE}
@@ -88,19 +88,19 @@ def _replacements(hidden: list[Finding], is_allowed: Rights, placement: Placemen
     for vmid, node in placement.owners().items():
         if node in in_doubt and may_see(is_allowed, Object.guest(vmid)):
             describe = _guest_unreachable if node in unreachable else _guest_unchecked
-            yield Finding(describe(placement.type_of(vmid), vmid, node), (node,))
+            yield Entry(describe(placement.type_of(vmid), vmid, node), (node,))
     for entry in placement.storages():
         nodes = tuple(node for node in in_doubt if entry.available_on(node))
         if nodes and may_see(is_allowed, Object.storage(entry.id)):
-            yield Finding(_storage_unchecked(entry.id), nodes)
+            yield Entry(_storage_unchecked(entry.id), nodes)
 
 
-def _without_storage(hidden: list[Finding], is_allowed: Rights, placement: Placement) -> Iterator[Finding]:
+def _without_storage(hidden: list[Entry], is_allowed: Rights, placement: Placement) -> Iterator[Entry]:
     """Yields an entry for each of the user's guests if no storage can be used. No storage has a name then."""
     if any(finding.problem.code == _NO_STORAGE for finding in hidden):
         for vmid, node in placement.owners().items():
             if may_see(is_allowed, Object.guest(vmid)):
-                yield Finding(_guest_storage_unusable(placement.type_of(vmid), vmid), (node,))
+                yield Entry(_guest_storage_unusable(placement.type_of(vmid), vmid), (node,))
 
 
 def _guest_storage_unusable(type: GuestType, vmid: int) -> Problem:
@@ -148,7 +148,7 @@ def _storage_unchecked(storage: str) -> Problem:
     )
 
 
-def _too_long(rest: list[Finding]) -> Problem:
+def _too_long(rest: list[Entry]) -> Problem:
     return Problem(
         code="list-too-long",
         severity=rest[0].problem.severity,

@@ -13,7 +13,7 @@ from kvorum.core.problems import ObjectType, Severity
 from kvorum.interface import Boolean, Command, Context, LoggedIn, NodeName, Parameters, Privilege, method
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.causes import Cause, Surroundings, awaited_node, by_cause, risks_data
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
 from kvorum.store import Edit, Store, edit_files
@@ -143,7 +143,7 @@ def _rows(ctx: Context, reports: Mapping[str, bytes], only_node: str | None) -> 
     store, around = ctx.store, surroundings(ctx.store)
     findings = listed(store, reports, ctx.rights(), only_node)
     known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
-    rows: dict[Finding, ProblemRow] = {}
+    rows: dict[Entry, ProblemRow] = {}
     for cause in by_cause(findings, around):
         # A user who sees only consequences can't tell what was acknowledged.
         acknowledgement = known.get(cause.id) if cause.entries else None
@@ -161,7 +161,7 @@ def _rows(ctx: Context, reports: Mapping[str, bytes], only_node: str | None) -> 
     return [rows[finding] for finding in findings]
 
 
-def _row(finding: Finding, group: str, around: Surroundings) -> ProblemRow:
+def _row(finding: Entry, group: str, around: Surroundings) -> ProblemRow:
     problem = finding.problem
     row = ProblemRow(
         code=problem.code,

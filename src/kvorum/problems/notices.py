@@ -18,7 +18,7 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.acknowledgements import Acknowledgements
 from kvorum.problems.causes import Cause, by_cause, cause_id
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.findings import listed, surroundings
 from kvorum.store import Edit, Store
 
@@ -77,7 +77,7 @@ class NewProblems:
         self._since: dict[Key, float] = {}
         self._last_seen: dict[str, float] = {}
         self._last_look = 0.0
-        self._new: dict[str, list[Finding]] = {}
+        self._new: dict[str, list[Entry]] = {}
 
     def step(
         self, causes: Iterable[Cause], known: Acknowledgements, reported: Collection[str], now: float
@@ -87,7 +87,7 @@ class NewProblems:
             self._since, self._last_seen = {}, {}
         self._last_look, reported = now, set(reported)
         present: set[Key] = set()
-        waiting: dict[Key, list[Finding]] = {}
+        waiting: dict[Key, list[Entry]] = {}
         for cause in causes:
             present.update(Key.of(each.problem) for each in (*cause.entries, *cause.consequences))
             if cause.id in known and known[cause.id].covers(cause):

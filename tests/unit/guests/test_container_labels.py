@@ -12,7 +12,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.node.disks import guard, inventory
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, listing
 from kvorum.storage.rights import require_disk
 
@@ -31,7 +31,7 @@ def caller(*, is_allowed: bool) -> Mock:
 @LABELS
 @pytest.mark.parametrize("code", ["node-offline", "node-silent", "storage-config-invalid"])
 def test_a_tenants_problem_names_the_type(code: str, vmid: int, label: str) -> None:
-    hidden = Finding(Problem(code, Severity.ERROR, Object.node("n1"), "It fails.", "Mend it."), ("n1",))
+    hidden = Entry(Problem(code, Severity.ERROR, Object.node("n1"), "It fails.", "Mend it."), ("n1",))
     placement = Placement(lambda: {vmid: "n1"}, list, lambda each: GuestType.of_id(GUESTS, each))
     [entry] = listing([hidden], lambda path, _: path.startswith("/vms/"), placement)
     assert entry.problem.message.startswith(f"{label} ")

@@ -8,13 +8,13 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications import Notification, wording
 from kvorum.problems import acknowledgements
 from kvorum.problems.causes import Surroundings, by_cause
-from kvorum.problems.cluster import Finding
+from kvorum.problems.cluster import Entry
 from kvorum.problems.notices import FORGET_S, OWN_TYPE, NewProblems
 
 
-def entry(code: str, node: str = "n1", severity: Severity = Severity.WARNING, **values: str | int) -> Finding:
+def entry(code: str, node: str = "n1", severity: Severity = Severity.WARNING, **values: str | int) -> Entry:
     object = Object.guest(int(values["vmid"])) if "vmid" in values else Object.node(node)
-    return Finding(
+    return Entry(
         Problem(code, severity, object, f"{code} on {node}.", "Mend it.", {"node": node, **values}), (node,)
     )
 
@@ -28,7 +28,7 @@ class Cluster:
         self.known: dict[str, acknowledgements.Acknowledgement] = {}
         self.around = Surroundings()
 
-    def shows(self, *entries: Finding, seconds: float = 90) -> Sequence[Notification]:
+    def shows(self, *entries: Entry, seconds: float = 90) -> Sequence[Notification]:
         events = []
         for _ in range(int(seconds // 30)):
             self.now += 30
