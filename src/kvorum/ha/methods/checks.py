@@ -25,7 +25,6 @@ from kvorum.ha.settings.config import members
 from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.placement.affinity import Constraints
-from kvorum.placement.rehearsal import refusal
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import File, Store
 
@@ -43,6 +42,8 @@ class Assessment(NamedTuple):
 
 def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
     """Checks a guest on the node ``owner`` against the rules in ``files`` and against the other nodes."""
+    from kvorum.placement.rehearsal import refusal  # pveproxy imports this module, but adds no guest
+
     nodes, vmid = store.membership.nodes, vmid_of(sid)
     rules, file = files.constraints(nodes), store.read(type_of(sid).config_path(owner, vmid))
     if file is None:

@@ -35,7 +35,6 @@ from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.placement import rehearsal
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import announcement
@@ -256,5 +255,7 @@ class Prospects:
 
 
 def _rehearse(start: tuple[str, str], inputs: tuple[File, Offer]) -> str:
+    from kvorum.placement import rehearsal  # pveproxy needs it only if HA has guests
+
     (sid, node), (file, offer) = start, inputs
     return rehearsal.refusal(parse_config(vmid_of(sid), file.text, file.path), node, offer)
