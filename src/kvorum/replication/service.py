@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import reconciler
+from kvorum.core.background import cancelled_on_exit
 from kvorum.replication.copies import last_state_ids
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.inventory import Inventory
@@ -43,33 +44,21 @@ async def running(
     spent: SpentPoints,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
-    checked, watch = asyncio.Event(), ReplicaWatch(store, receiver)
+    watch = ReplicaWatch(store, receiver)
 
     async def announce() -> None:
         with suppress(TimeoutError):  # a node may have come back with older volumes
             async with asyncio.timeout(FIRST_CHECK_S):
-                await checked.wait()
-        await failovers.run()
+                await watch.checked.wait()
+        await failovers.announcer.run()
 
-    loops = [
-        keep_running("boot tests", tests.run),
-        keep_running("replication", runner.run_forever),
-        keep_running("synchronous replication", sessions.run_forever),
-        keep_running("verifications", verifier.run_forever),
-        keep_running("failovers", announce),
-        keep_running("restore points", lambda: watch.watch_points(checked)),
-        keep_running("replica volumes", watch.watch_volumes),
-        keep_running("space of replicas", receiver.watch_reserve),
-        keep_running("spent restore points", spent.run),
-        keep_running("lost nodes", inventory.run),
-        keep_running("copies", keeper.run),
-        keep_running("last states", lambda: last_state_ids.publish_forever(store, last_states)),
-        keep_running("downgrades", lambda: doubts.follow_downgrades(store)),
-    ]
-    try:
-        async with cancelled_on_exit(*loops):
+    work = reconciler.running(
+        tests.reconciler, sessions.reconciler, verifier.reconciler, spent.reconciler, inventory.reconciler,
+        failovers.waker, keeper.waker, watch.points, watch.volumes, receiver.reserve_watch,
+        last_state_ids.publisher(store, last_states), doubts.downgrades(store),
+    )  # fmt: skip
+    async with AsyncExitStack() as stack:
+        for service in (receiver, last_states, sender, tests, sessions):
+            stack.push_async_callback(service.close)
+        async with runner.running(), work, cancelled_on_exit(asyncio.create_task(announce())):
             yield
-    finally:
-        await sender.close()
-        await last_states.close()
-        await receiver.close()

@@ -13,7 +13,7 @@ from kvorum.operations.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer import announcement, contents, watch
+from kvorum.replication.transfer import announcement, contents
 from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"
@@ -25,11 +25,6 @@ def holders(cluster: ThreeNodes, vmid: int = 100) -> set[str]:
     assert needs is not None
     copies = announcement.decode_value(cluster["n3"].store.published(announcement.KEY))
     return {node for node in copies if contents.complete(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
-
-
-@pytest.fixture(autouse=True)
-def _quick_watch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch, "WATCH_S", 1.0)
 
 
 async def test_a_replica_counts_only_for_the_disks_that_it_was_made_from(three_nodes: ThreeNodes) -> None:

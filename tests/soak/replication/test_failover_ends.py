@@ -63,7 +63,6 @@ async def test_an_unusable_replica_gives_way_to_the_next_one_or_to_the_source(
     cluster = three_nodes
     for module, name in ((failover_runner, "PAUSE_S"), (failover_steps, "FIRST_PAUSE_S")):
         monkeypatch.setattr(module, name, 0.05)
-    monkeypatch.setattr(failover_runner, "PUBLISH_INTERVAL_S", 1.0)
     await asyncio.gather(
         protected(cluster, 100, "n3", "n2"), protected(cluster, 101, "n2"), protected(cluster, 102, "n2")
     )

@@ -144,7 +144,9 @@ async def test_the_mode_is_refused_or_explained_where_it_cannot_keep_its_promise
 async def test_a_replica_that_hangs_or_whose_node_dies_only_stalls_the_guest(world: World) -> None:
     await world.start()
     session = world.session
-    world.signal_server(signal.SIGSTOP)
+    await world.cluster.run_replication(100)  # a run that meets the hanging replica waits for its deadline
+    async with world.cluster["n2"].service(Receiver).locks[JOB]:
+        world.signal_server(signal.SIGSTOP)
     session = await world.in_sync(after=session)
     await world.cluster["n2"].kill()
     await world.reaches(SyncState.ALONE)

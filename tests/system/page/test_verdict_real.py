@@ -19,7 +19,6 @@ from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes
 
 from kvorum.core.ids import VolumeId
-from kvorum.replication.transfer import watch
 from kvorum.storage import Storages, Verification
 from kvorum.storage.roles.backups import Backups
 
@@ -29,9 +28,8 @@ CONTENT = "/nodes/n1/storage/shared/content"
 
 
 @pytest.fixture
-def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedCluster]:
+def cluster() -> Iterator[ServedCluster]:
     require_qemu()
-    monkeypatch.setattr(watch, "WATCH_S", 1.0)
     with tempfile.TemporaryDirectory() as folder, served_cluster.running(Path(folder)) as served:
         served.run(protect(served.nodes))
         yield served

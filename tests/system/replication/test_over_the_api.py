@@ -52,7 +52,7 @@ def replicates_to_itself(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_run_finds_every_method_of_its_target(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.replication.transfer.target.BUSY_CHECKS", 0)  # the target is the busy source
+    monkeypatch.setattr("kvorum.replication.transfer.target.BUSY_S", 0)  # the target is the busy source
     tmp_path = tmp_path_factory.mktemp("run")  # a socket's path has at most 107 bytes
     store, paths = MemoryStore("n1"), Paths.under(tmp_path / "node")
     await store.write("storage.cfg", f"dir: local\n\tpath {tmp_path}/vz\n\tcontent images\n")

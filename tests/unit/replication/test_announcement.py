@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
 
@@ -40,7 +39,7 @@ def copies(count: int) -> list[Announced]:
 
 async def test_the_cluster_sees_more_replicas_than_one_value_holds() -> None:
     store, existing = MemoryStore("n1"), replicas(1000)
-    receiver: Any = Mock(replicas=SimpleNamespace(existing=lambda: existing))
+    receiver: Any = Mock(replicas=Mock(existing=lambda: existing))
     failovers = Failovers(Mock(store=store), Mock(), Mock(), receiver, Mock())
     for count in (1000, 100, 0):
         del existing[count:]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,8 +13,10 @@ import declared_files
 import msgspec
 import pytest
 from built import services_in
+from driven_clock import elapse
 
 from kvorum.access import AccessAuthority
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -111,6 +114,7 @@ class Sender:
     def __init__(self) -> None:
         self.fails = ""
         self.runs = 0
+        self.is_waiting, self.sources = False, list
         self.may_end = asyncio.Event()
         self.may_end.set()
 
@@ -154,7 +158,8 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
     manager = Mock(store=ctx.store, registry=Registry(ctx.store))
     keeper = CopyKeeper(manager, receiver, Mock(), Mock(), Mock())
     runner = Runner(ctx.store, sender, SimpleNamespace(forget=forget), keeper, notify, lambda: None)
-    work = asyncio.create_task(runner.run_forever())
+    work = contextlib.AsyncExitStack()
+    await work.enter_async_context(runner.running())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     output: list[str] = []
     await runner.run("100-0", output.append)
@@ -183,8 +188,20 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
         assert text(ctx) == "" and "8888-0" not in receiver.removed
     with pytest.raises(KvorumError, match="does not run on node 'n1'"):
         runner.run_now("100-0")
-    work.cancel()
-    await asyncio.gather(work, return_exceptions=True)
+    await work.aclose()
+
+
+async def test_the_runner_has_a_timer_only_while_it_has_a_job(ctx: Context) -> None:
+    sender = Sender()
+    async with Runner(ctx.store, sender, AsyncMock(), AsyncMock(), AsyncMock(), lambda: None).running():
+        await elapse(60)
+        assert not clock.current()._alarms
+        await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
+        await elapse(1)
+        assert sender.runs == 1
+        await ctx.store.write(FILE, "")
+        await elapse(60)
+        assert not clock.current()._alarms
 
 
 @pytest.mark.parametrize("disabled", [False, True])

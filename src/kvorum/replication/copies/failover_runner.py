@@ -9,16 +9,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import time
 from collections.abc import Collection
 from dataclasses import replace
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.memo import Memo, MemoEach
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file, missing_folders
@@ -30,7 +31,7 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
 from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.config import FILE, jobs, jobs_to_here
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.announcement import Announcement
 from kvorum.replication.transfer.contents import Announced
@@ -42,7 +43,6 @@ from kvorum.storage import Storages
 from kvorum.store import Edit, Store, edit_files
 
 ROOT = "root@pam"
-PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
 """The minimum time between two broadcasts of the replica list. Each broadcast makes work for every node."""
 RETRY_S = 5.0
@@ -70,7 +70,9 @@ class Failovers:
         self._store: Store = manager.store
         self._volumes = StorageVolumes(storages, self._store)
         self.announcement = Announcement()
-        self._last_published = dict.fromkeys(announcement.KEYS, (0.0, announcement.EMPTY))
+        self._last_published: dict[str, tuple[float, bytes]] = {}
+        """The number of the tick and the value, by key."""
+        self._has_replicas = False
         self._copies: MemoEach[str, Replica, Announced | None] = MemoEach(
             lambda job, replica: _copy(replica, contents.read_shared_storages(self._store))
         )
@@ -82,52 +84,37 @@ class Failovers:
         self.finisher = Finisher(
             "failovers", self._take_all_steps, self._pending, asyncio.Event(), retry_s=RETRY_S
         )
+        store = self._store
+        sources = [store.on_files(*failover.FOLDERS, FILE), receiver.replicas.changed.watch]
+        self.waker = Reconciler(
+            "failovers",
+            self._wake_finisher,
+            on=sources,
+            every_s=TICK_S,
+            while_=lambda: failover.read_all(store),
+        )
+        self.announcer = Reconciler(
+            "the list of replicas", self._announce, on=sources, pause_s=MIN_PUBLISH_INTERVAL_S,
+            every_s=TICK_S, while_=lambda: self._has_replicas or self._refusals or jobs_to_here(store),
+        )  # fmt: skip
 
-    async def run(self) -> None:
-        """Tell the other nodes which replicas this node has, and wake the finisher for each failover.
+    async def _wake_finisher(self) -> None:
+        if failover.read_all(self._store):
+            self.finisher.needs_recovery.set()
 
-        Runs until it is cancelled.
-        """
-        wake = self._receiver.replicas.changed
-        watcher = asyncio.create_task(self._watch(wake), name="failovers")
-        next_publish = 0.0
-        for key in announcement.KEYS:  # an earlier daemon may have announced what this node no longer has
-            self._last_published[key] = (
-                0.0,
-                self._store.published(key).get(self._store.node, announcement.EMPTY),
-            )
-        try:
-            while True:
-                wake.clear()
-                early_s = next_publish - time.monotonic()
-                if failover.read_all(self._store):
-                    self.finisher.needs_recovery.set()
-                if early_s <= 0:
-                    next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
-                    await self._check_refused()
-                    await self._publish()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(early_s if early_s > 0 else PUBLISH_INTERVAL_S):
-                        await wake.wait()
-        finally:
-            watcher.cancel()
-
-    async def _watch(self, wake: asyncio.Event) -> None:
-        async def watch(folder: str) -> None:
-            async for _ in self._store.watch(folder):
-                wake.set()
-
-        async with asyncio.TaskGroup() as group:
-            for folder in failover.FOLDERS:
-                group.create_task(watch(folder))
+    async def _announce(self) -> None:
+        await self._check_refused()
+        await self._publish()
 
     async def _publish(self) -> None:
         """Tell the other nodes which replicas this node has, and why it has refused others.
 
-        An unchanged list is repeated every ``PUBLISH_INTERVAL_S`` seconds. An empty list is not repeated.
+        A list is repeated at each tick, unless it is empty. So it expires if this daemon or its disk hangs,
+        and HA chooses another replica.
         """
         async with self._publishing:
             replicas = await asyncio.to_thread(self._receiver.replicas.existing)
+            self._has_replicas = bool(replicas)
             replicas = [each for each in replicas if not primary.is_promoted(self._store, each)]
             self._copies.keep_only({replica.job for replica in replicas})
             copies = [copy for replica in replicas if (copy := self._copies.of(replica.job, replica))]
@@ -144,17 +131,19 @@ class Failovers:
                     await self._publish_value(key, data)
 
     async def _publish_value(self, key: str, data: bytes) -> None:
-        (published_at, published), now = self._last_published[key], time.monotonic()
-        if data != published or (now - published_at >= PUBLISH_INTERVAL_S and data != announcement.EMPTY):
+        # An earlier daemon may have announced what this node no longer has.
+        earlier = self._store.published(key).get(self._store.node, announcement.EMPTY)
+        (last_tick, published), tick = self._last_published.get(key, (-1, earlier)), clock.now() // TICK_S
+        if data != published or (tick != last_tick and data != announcement.EMPTY):
             await self._store.publish(key, data, announcement.TTL_S)
-            self._last_published[key] = (now, data)
-        if data != published and failover.read_all(self._store):
-            self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
+            self._last_published[key] = (tick, data)
+        if data != published:
+            await self._wake_finisher()  # a new replica may end a failover from this node
 
     async def _check_refused(self) -> None:
         """End the refusal of each replica whose pause is over, if its restore point can be read again."""
         for job, refusal in list(self._refusals.items()):
-            if refusal.check_at is None or time.monotonic() < refusal.check_at:
+            if refusal.check_at is None or clock.now() < refusal.check_at:
                 continue
             is_whole = False
             with contextlib.suppress(KvorumError, OSError, TimeoutError):
@@ -165,7 +154,7 @@ class Failovers:
                         continue
                     snapshots = [await self._volumes.snapshots(volume) for volume in point.disks.values()]
                     is_whole = all(point.snapshot in names for names in snapshots)
-            check_at = None if is_whole else time.monotonic() + failover_steps.FIRST_PAUSE_S
+            check_at = None if is_whole else clock.now() + failover_steps.FIRST_PAUSE_S
             self._refusals[job] = replace(refusal, check_at=check_at)
 
     # The steps
@@ -234,14 +223,17 @@ class Failovers:
                 if step is not Step.PROMOTE:
                     await self._end(record, step, reason, log)
                     return
-                await asyncio.sleep(PAUSE_S if failures else 0)
                 try:
-                    await self._use_replica(record, log)
+                    await (self._try_again if failures else self._use_replica)(record, log)
                 except (KvorumError, OSError, TimeoutError) as error:
                     if isinstance(error, _PASSING):
                         raise
                     failures, reason = failures + 1, str(error) or "its storage does not answer"
                     log.warn(f"{self._manager.label(vmid)}: {reason}")
+
+    async def _try_again(self, record: Failover, log: TaskLog) -> None:
+        await clock.sleep(PAUSE_S)
+        await self._use_replica(record, log)
 
     async def _use_replica(self, record: Failover, log: TaskLog) -> None:
         vmid, store = record.vmid, self._store
@@ -258,7 +250,7 @@ class Failovers:
             await self._promoter.run(
                 file, copy, record, await self._promoter.begin(vmid, copy), who=ROOT, log=log
             )
-            self._switched_at[vmid] = time.monotonic()
+            self._switched_at[vmid] = clock.now()
             await self._promoter.release_replica(record.job, log)
 
     async def _end(self, record: Failover, step: Step, reason: str, log: TaskLog) -> None:
@@ -300,7 +292,7 @@ class Failovers:
                 if (replica := await replicas.current(job)) is not None and replica.newest is not None:
                     record = msgspec.structs.replace(record, at=replica.newest.at)
                 await replicas.forget_sizes(job)  # the attempt may have rolled the volumes back
-        self._refusals[job] = refused(self._refusals.get(job), record, reason, time.monotonic())
+        self._refusals[job] = refused(self._refusals.get(job), record, reason, clock.now())
         await self._publish()
 
     async def _clean_up(self, record: Failover, log: TaskLog, *, may_wait: bool) -> bool:
@@ -308,7 +300,7 @@ class Failovers:
         vmid = record.vmid
         match await self._step(record):
             case Step.TIDY:
-                is_new = time.monotonic() < self._switched_at.get(vmid, -math.inf) + TIDY_AFTER_S
+                is_new = clock.now() < self._switched_at.get(vmid, -math.inf) + TIDY_AFTER_S
                 if may_wait and is_new and self._manager.running(vmid) is None:
                     return False
                 async with self._manager.gate.hold(removal(vmid)), self._receiver.exclusive(record.job):

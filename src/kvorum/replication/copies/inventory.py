@@ -16,6 +16,7 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Reconciler
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
@@ -56,16 +57,16 @@ class Inventory:
         self._peers, self._last_states = peers, last_states
         self._left_at: dict[str, float] = {}
         """When each offline node left the cluster, if this daemon saw it."""
+        self._online = set[str]()
+        self.reconciler = Reconciler("departures", self._note_departures, on=[self._store.watch_membership])
 
-    async def run(self) -> None:
-        """Note when nodes leave the cluster. Runs until it is cancelled."""
-        before = set[str]()
-        async for membership in self._store.watch_membership():
-            online = set(membership.online) if membership.quorate else set()
-            self._left_at = {node: at for node, at in self._left_at.items() if node not in online}
-            self._left_at |= dict.fromkeys(before - online, time.time()) if online else {}
-            self._left_at = self._left_at if online else {}  # without quorum, others may be online
-            before = online
+    async def _note_departures(self) -> None:
+        membership = self._store.membership
+        online = set(membership.online) if membership.quorate else set()
+        left_at = self._left_at | dict.fromkeys(self._online - online, time.time())
+        # Without quorum, the others may be online.
+        self._left_at = {node: at for node, at in left_at.items() if online and node not in online}
+        self._online = online
 
     def last_seen(self, node: str) -> float:
         """Returns when a node left the cluster, or the present if it is online or that time is unknown."""

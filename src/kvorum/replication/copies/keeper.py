@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import StillInSync
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
@@ -56,20 +57,12 @@ class CopyKeeper:
             "copies of guests", self._keep_all, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
             retry_s=RETRY_S, follows_membership=True,
         )  # fmt: skip
+        files = self._store.on_files(*failover.FOLDERS, FILE, disk_ids.FOLDER, off_nodes.FOLDER)
+        self.waker = Reconciler("copies", self._wake_finisher, on=[files])
 
-    async def run(self) -> None:
-        """Wake the finisher when records, jobs or failovers change. Runs until it is cancelled."""
-
-        async def watch(prefix: str) -> None:
-            async for _ in self._store.watch(prefix):
-                self.finisher.needs_recovery.set()
-
-        async with asyncio.TaskGroup() as group:
-            for prefix in (*failover.FOLDERS, FILE, disk_ids.FOLDER, off_nodes.FOLDER):
-                group.create_task(watch(prefix))
-            while old_manager_message(self._store):
-                await asyncio.sleep(UPGRADE_S)  # the store has no event for published values
-                self.finisher.needs_recovery.set()
+    async def _wake_finisher(self) -> float | None:
+        self.finisher.needs_recovery.set()
+        return UPGRADE_S if old_manager_message(self._store) else None
 
     async def _keep_all(self, log: Log | None) -> None:
         store = self._store

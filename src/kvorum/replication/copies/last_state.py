@@ -29,6 +29,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config.document import Document
@@ -156,6 +157,7 @@ class LastStates(Keeper):
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
+        self.changed = Signal()
 
     async def all(self) -> list[LastState]:
         """Returns the last states on this node."""
@@ -261,7 +263,7 @@ class LastStates(Keeper):
                 }
                 size = sum([await self._storages.volumes.data_bytes(*each) for each in disks.items()])
         state = msgspec.structs.replace(state, size=size, has_tenures=True)
-        await durable.in_thread(self._intent(state).write, state)
+        await self._change(self._intent(state).write, state)
 
     async def _free_name(self, vmid: int, at: float) -> str:
         """Returns a name for a new last state. Two states may have the same time."""
@@ -285,7 +287,7 @@ class LastStates(Keeper):
         for state in await self.of(vmid):
             volumes = {**state.volumes, **state.unchanged_volumes}
             if state.job == job and self.is_spare(state) and not await self._are_untouched(vmid, volumes):
-                await durable.in_thread(self._intent(state).write, msgspec.structs.replace(state, state=None))
+                await self._change(self._intent(state).write, msgspec.structs.replace(state, state=None))
 
     async def _old_disks(self, record: Failover) -> dict[str, str]:
         """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
@@ -304,9 +306,9 @@ class LastStates(Keeper):
         for state in await self.of(vmid):
             if state.snapshot == snapshot and state.volumes:
                 rest = msgspec.structs.replace(state, unchanged_volumes={}, reason="")
-                await durable.in_thread(self._intent(state).write, rest)
+                await self._change(self._intent(state).write, rest)
             elif state.snapshot == snapshot:
-                await durable.in_thread(self._intent(state).remove)
+                await self._change(self._intent(state).remove)
 
     async def before_run(self, request: Request) -> None:
         """Secure what a run would overwrite. The caller holds the job's replica. Raises ``KvorumError``."""
@@ -330,7 +332,7 @@ class LastStates(Keeper):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
                     await self._remove(state, DaemonLog())
-                    await durable.in_thread(self._intent(state).remove)
+                    await self._change(self._intent(state).remove)
 
     async def keep(self, job: str) -> str:
         """Keep a replica's newest state, in which a verification has found a difference.
@@ -464,12 +466,12 @@ class LastStates(Keeper):
             key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
         }
         if unchanged:
-            await durable.in_thread(self._write_record, record, snapshotted, unchanged)
+            await self._change(self._write_record, record, snapshotted, unchanged)
         volumes = dict[str, str]()
         for key, old, new in reusable:
             if key in to_snapshot:
                 snapshotted[key] = volumes[key] = str(new)
-                await durable.in_thread(self._write_record, record, snapshotted, unchanged)
+                await self._change(self._write_record, record, snapshotted, unchanged)
                 await self._snapshot_and_rename(record.vmid, old, new, record.last_state)
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
@@ -671,7 +673,7 @@ class LastStates(Keeper):
                 await locks.enter_async_context(self._receiver.exclusive(job))
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
                 await self._remove(state, log)
-                await durable.in_thread(self._intent(state).remove)
+                await self._change(self._intent(state).remove)
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
@@ -712,6 +714,12 @@ class LastStates(Keeper):
                 raise
             return error.reasons
         return ""
+
+    async def _change(self, write: Callable[..., object], *arguments: object) -> None:
+        try:
+            await durable.in_thread(write, *arguments)
+        finally:
+            self.changed.notify()
 
     def _read(self, prefix: str = "") -> list[LastState]:
         found = read_all(self._folder, LastState, prefix=prefix)

@@ -5,21 +5,18 @@ A destroyed guest loses its record of copies, but keeps its last states. Only th
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
-from kvorum.replication.publication import Publication
+from kvorum.core.reconciler import Reconciler
 from kvorum.store import VALUE_BYTES, Store
 
 if TYPE_CHECKING:
     from kvorum.replication.copies.last_state import LastStates
 
 KEY = "last-states"
-INTERVAL_S = 3.0
 _MAX_IDS = VALUE_BYTES // 6
 
 
@@ -32,12 +29,11 @@ def read(store: Store) -> set[int]:
     return vmids
 
 
-async def publish_forever(store: Store, last_states: LastStates) -> None:
-    """Keep this node's ids published. Runs until it is cancelled."""
-    publication = Publication[int](
-        store, KEY, lambda states: msgspec.msgpack.encode(sorted({*states.values()})[:_MAX_IDS])
-    )
-    while True:
-        with contextlib.suppress(KvorumError):
-            await publication.update({state.id: state.vmid for state in await last_states.all()})
-        await asyncio.sleep(INTERVAL_S)
+def publisher(store: Store, last_states: LastStates) -> Reconciler:
+    """Returns the reconciler that keeps this node's ids published."""
+
+    async def publish() -> None:
+        vmids = sorted({state.vmid for state in await last_states.all()})[:_MAX_IDS]
+        store.keep_published(KEY, msgspec.msgpack.encode(vmids) if vmids else None)
+
+    return Reconciler("last states", publish, on=[last_states.changed.watch])

@@ -23,6 +23,7 @@ from kvorum.core.error_codes import Cause, CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.configs import parse_config
@@ -130,12 +131,15 @@ class Recoveries:
     async def _survey_when_idle(self, vmid: int) -> Survey:
         """Wait for a short operation on the guest's node, such as the beginning of a replication run."""
         deadline = time.monotonic() + CONFIRM_S
-        while True:
+
+        async def when_idle() -> Survey | None:
             survey = await self._inventory.survey(vmid)
             holding = survey.holdings.get(survey.owner) if survey.owner != self._store.node else None
             if holding is None or holding.runs or not holding.is_busy or time.monotonic() > deadline:
                 return survey
-            await asyncio.sleep(0.2)
+            return None
+
+        return await until(when_idle, every_s=0.2)
 
     async def use(self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog) -> None:
         """Move a guest to this node, and give it the disks of a copy. The guest is not started.
@@ -176,7 +180,8 @@ class Recoveries:
     ) -> Survey:
         """Like ``permit``, once the guest's node knows the epoch. A later start there is noticed."""
         deadline = time.monotonic() + CONFIRM_S
-        while True:
+
+        async def in_epoch() -> Survey | None:
             survey = await self.permit(vmid, copy, confirmed=confirmed)
             if (holding := survey.holdings.get(survey.owner)) is None or holding.epoch >= (epoch or 0):
                 return survey
@@ -185,7 +190,9 @@ class Recoveries:
                     f"node '{survey.owner}' has not confirmed that {self._manager.label(vmid)} is off; "
                     "try again"
                 )
-            await asyncio.sleep(0.1)
+            return None
+
+        return await until(in_epoch, every_s=0.1)
 
     async def _move_here(self, file: File, vmid: int, who: str) -> None:
         store = self._store

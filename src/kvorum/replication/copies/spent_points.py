@@ -10,8 +10,10 @@ import asyncio
 import logging
 import re
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
@@ -42,11 +44,15 @@ class SpentPoints:
         """The version of each guest's configuration with which its disks had no spent point."""
         self._stopped: dict[int, int] = {}
         """The gate's count of uses, for each guest that the last sweep has found stopped."""
+        guests = manager.store.on_files(f"nodes/{manager.store.node}/")
+        self.reconciler = Reconciler("spent restore points", self._step, on=[guests])
 
-    async def run(self) -> None:
-        """Sweep every ``SWEEP_S``. Runs until it is cancelled."""
-        while True:
-            await asyncio.sleep(SWEEP_S)
+    async def _step(self) -> None:
+        """Sweep every ``SWEEP_S``, until all guests are clean."""
+        registry = self._manager.registry
+        if any(self._clean.get(vmid) != registry.file(vmid).version for vmid in registry.vmids()):
+            await clock.sleep(SWEEP_S)
+            self.reconciler.wake()
             await self.sweep()
 
     async def sweep(self) -> None:

@@ -23,6 +23,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Origin
@@ -32,7 +33,7 @@ from kvorum.operations.destroy import Removal
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
-from kvorum.replication.jobs.config import NO_BOOT_TEST, Job, jobs
+from kvorum.replication.jobs.config import FILE, NO_BOOT_TEST, Job, jobs, jobs_to_here
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store
@@ -43,7 +44,6 @@ log = logging.getLogger(__name__)
 KEY = "boot-tests"
 """The key under which each node publishes its boot test results in the store."""
 TTL_S = 60.0
-POLL_S = 10.0
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,32 +119,30 @@ class BootTests:
         self._test_lock = asyncio.Lock()
         self._current_test: asyncio.Task[None] | None = None
         """The scheduled test in progress."""
+        store = manager.store
+        self.reconciler = Reconciler(
+            "boot tests of replicas", self._poll, on=[store.on_files(FILE), store.watch_membership],
+            every_s=TICK_S, while_=lambda: any(job.boot_test for job in jobs_to_here(store)),
+        )  # fmt: skip
 
-    async def run(self) -> None:
-        """Run due tests until cancelled."""
-        try:
-            while True:
-                try:
-                    if self._manager.store.membership.quorate:
-                        await self._poll()
-                except KvorumError as error:
-                    log.warning("boot test of a replica: %s", error)
-                await asyncio.sleep(POLL_S)
-        finally:
-            if self._current_test is not None:
-                self._current_test.cancel()
-                await asyncio.gather(self._current_test, return_exceptions=True)
+    async def close(self) -> None:
+        """Cancel the scheduled test in progress."""
+        if self._current_test is not None:
+            self._current_test.cancel()
+            await asyncio.gather(self._current_test, return_exceptions=True)
 
     async def _poll(self) -> None:
         store, now = self._manager.store, time.time()
-        local_jobs = [job for job in jobs(store).values() if job.target == store.node]
+        if not store.membership.quorate:
+            return
+        local_jobs = jobs_to_here(store)
         results = await asyncio.to_thread(self._read)
         for job in local_jobs:
             if job.boot_test is not None and job.id not in results:
                 await durable.in_thread(self._write, Result(job=job.id, since=now))
         if results:
             current = [result for id, result in results.items() if id in {job.id for job in local_jobs}]
-            await store.publish(KEY, msgspec.json.encode(current), TTL_S)
+            store.keep_published(KEY, msgspec.json.encode(current), TTL_S)
         if self._current_test is not None and not self._current_test.done():
             return
         while (due_job := due(local_jobs, results, now)) is not None:
@@ -195,6 +193,7 @@ class BootTests:
             result = Result(job=job, since=now, at=now, ok=ok, text=text)
             previous = (await asyncio.to_thread(self._read)).get(job)
             await durable.in_thread(self._write, result)
+        self.reconciler.wake()
         (task_log.line if ok else task_log.warn)(f"replication job {job}: {text}")
         if not ok and (previous is None or previous.ok or not previous.at):
             await self._notify_failure(job, text)

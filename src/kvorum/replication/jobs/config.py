@@ -73,6 +73,11 @@ def jobs_of(store: Store, vmid: int) -> Sequence[Job]:
     return _by_guest(file.text).get(vmid, ()) if file else ()
 
 
+def jobs_to_here(store: Store) -> list[Job]:
+    """Returns the jobs whose target is this node."""
+    return [job for job in jobs(store).values() if job.target == store.node]
+
+
 def has_job(text: str, vmid: int) -> bool:
     """Returns whether a text of replication.cfg has a job for a guest."""
     return vmid in _by_guest(text)

@@ -8,14 +8,12 @@ safe: the job's next run makes the claim again.
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import secrets
 from collections.abc import Collection
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record
 from kvorum.replication.jobs.freshness import MARKS, Mark, mark_path
@@ -50,17 +48,21 @@ async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
     return await edit_files(store, change, who=who)
 
 
-async def follow_downgrades(store: Store) -> None:
-    """Forget the sessions of nodes that have gone back to an old release. Runs until it is cancelled.
+def downgrades(store: Store) -> Reconciler:
+    """Returns the reconciler that forgets the sessions of nodes that have gone back to an old release.
 
     Beside such a node, this node's own sessions go too. It may have been the first to be upgraded again.
     """
-    while True:
+
+    async def step() -> None:
         old = node_versions(store).too_old()
         if old and store.membership.quorate and _in_sync(store, nodes := {*old, store.node}):
-            with contextlib.suppress(KvorumError):
-                await edit_files(store, lambda edit: _forget_sessions(edit, nodes), who=primary.ROOT)
-        await asyncio.sleep(DOWNGRADE_S)  # the store has no event for published values
+            await edit_files(store, lambda edit: _forget_sessions(edit, nodes), who=primary.ROOT)
+
+    return Reconciler(
+        "downgrades", step, on=[store.on_files(primary.FOLDER), store.watch_membership], pause_s=1.0,
+        every_s=DOWNGRADE_S, while_=lambda: _in_sync(store, store.membership.nodes), retry_s=DOWNGRADE_S,
+    )  # fmt: skip
 
 
 def _forget_sessions(edit: Edit, nodes: Collection[str]) -> list[int]:

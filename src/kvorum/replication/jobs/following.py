@@ -15,8 +15,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
+from kvorum.core.reconciler import Source, until
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.registry import SUSPENDED
@@ -26,7 +28,7 @@ from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job
-from kvorum.replication.jobs.freshness import Unusable
+from kvorum.replication.jobs.freshness import Freshness, Unusable
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
@@ -86,6 +88,12 @@ class Follower:
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
         self._checked: dict[str, _Traces] = {}
         """The traces of each stopped guest when its replica got everything."""
+        self.is_waiting = False
+        """Whether the result of ``due`` may change without an event."""
+
+    def sources(self) -> list[Source]:
+        """Returns the events for ``due``, besides those of ``FreshnessReader``."""
+        return [self._manager.changes, self._manager.gate.changed.watch]
 
     async def due(self, jobs: Mapping[str, Job], reachable: Collection[str]) -> list[str]:
         """Returns the jobs that need a run outside their schedule. Each change is reported once.
@@ -97,8 +105,9 @@ class Follower:
                 del known[id]
         self._disks.keep_only({job.vmid for job in jobs.values()})
         due, borrowed = [], self._borrowers.running() if jobs else {}
+        self.is_waiting = False
         for job in jobs.values():
-            with contextlib.suppress(KvorumError):  # the job's next run reports the error
+            try:
                 # Only a QEMU that bypassed the gate leaves a mark.
                 is_used = self._manager.running(job.vmid) is not None or job.vmid in borrowed
                 if is_used or self._marks.is_outdated(job.vmid):
@@ -107,6 +116,9 @@ class Follower:
                 has_changed = self._has_changed(job, look, is_reachable=job.target in reachable)
                 if self._sessions.is_due(job, reachable) or has_changed:
                     due.append(job.id)
+                self.is_waiting |= job.id in self._changed or (job.is_sync and is_used)
+            except KvorumError:  # the job's next run reports the error
+                self.is_waiting = True
         return due
 
     async def run(self, job: Job, log: TaskLog, *, forced: bool, extra: bool) -> Sent:
@@ -162,15 +174,21 @@ class Follower:
 
     async def until_announced(self, job: Job, at: float) -> bool:
         """Wait until the cluster knows a restore point. Returns ``False`` after ``ANNOUNCEMENT_S``."""
-        deadline = time.monotonic() + ANNOUNCEMENT_S
-        while (state := self._reader.of_job(job)) is not None and state.at < at:
-            if time.monotonic() > deadline or state.unusable is Unusable.TARGET_OFF:
-                return False
-            await asyncio.sleep(0.05)
-        return True
+
+        def lagging() -> Freshness | None:
+            state = self._reader.of_job(job)
+            return state if state is not None and state.at < at else None
+
+        def is_decided() -> bool:
+            return (state := lagging()) is None or state.unusable is Unusable.TARGET_OFF
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANNOUNCEMENT_S):
+                await until(is_decided, on=self._reader.sources())
+        return lagging() is None
 
     def _has_changed(self, job: Job, look: _Look, *, is_reachable: bool) -> bool:
-        seen, now = self._seen.get(job.id), time.monotonic()
+        seen, now = self._seen.get(job.id), clock.now()
         is_new = seen is not None and (look.disks != seen.disks or look.stopped not in (None, seen.stopped))
         if self._is_usable(job):
             self._was_usable[job.id] = True

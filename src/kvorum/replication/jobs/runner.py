@@ -13,12 +13,14 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum import notifications
+from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
+from kvorum.core.reconciler import TICK_S, Reconciler, running, until
 from kvorum.core.waiting import until_first
 from kvorum.guests.registry import Registry, config_file
 from kvorum.operations.point_in_time import PointsInTime
@@ -39,13 +41,15 @@ from kvorum.replication.jobs.schedule import (
     TargetBack,
     Tick,
 )
-from kvorum.replication.publication import Publication
 from kvorum.replication.transfer.source import Sent, bitmap_prefix
 from kvorum.store import Edit, Store, edit_files
 
 log = logging.getLogger(__name__)
 
-LONGEST_WAIT_S = 1.0
+GATHER_S = 0.5
+"""How long changes are gathered. A command that follows at once, such as ``pvesr run``, goes first."""
+LOOK_S = 1.0
+"""The pause between two steps while something is under way that has no event."""
 MAX_LINES = 1000
 MAX_WARNINGS = 5
 _MADE_WAY = "the run has made way for another job of its guest, and goes on afterwards"
@@ -131,7 +135,9 @@ class Runner:
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._pauses: dict[str, _Pause] = {}
         """By the guest's id."""
-        self._woken = asyncio.Event()
+        self._steps = Reconciler(  # the tick notices a wall clock that was set
+            "replication", self._step, every_s=TICK_S, while_=lambda: self._state.jobs, retry_s=LOOK_S
+        )
         self._next_runs: dict[str, asyncio.Future[_Run | None]] = {}
         """Maps each job id to a future for its next run. A future yields ``None`` if its job is removed."""
         self._reachable = frozenset[str]()
@@ -142,9 +148,8 @@ class Runner:
         """The jobs for which a guest on this node may have dirty bitmaps."""
         self._unsettled: dict[str, str] = {}
         """Why this node could not remove or correct each of these jobs at its last try."""
-        self._errors = Publication(store, ERRORS_KEY, encode_errors)
-        self._catch_ups = Publication[int](store, CATCH_UP_KEY, msgspec.msgpack.encode)
-        self._last_told: object = None
+        self._published = self._told = set[str](), set[str]()
+        """The jobs that fail and those that catch up, as last published and at the last ``on_change``."""
 
     def status(self, id: str) -> dict[str, object]:
         """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
@@ -241,7 +246,7 @@ class Runner:
                 f"{id}: waiting for another job of the "
                 f"{GuestType.of_id(self._store.guests(), id.partition('-')[0]).noun}"
             )
-            await (asyncio.wait(others) if others else asyncio.sleep(schedule.FIRST_RETRY_S))
+            await _after(others)
             ended = await self._run_once(id, on_line, extra)
         if ended.error:
             raise (GuestLocked if ended.busy else KvorumError)(ended.error)
@@ -268,37 +273,47 @@ class Runner:
         guest = id.partition("-")[0]
         return [run for other, run in self._runs.items() if other != id and other.partition("-")[0] == guest]
 
-    async def run_forever(self) -> None:
-        """Start due jobs, and remove replicas that are no longer wanted."""
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Start due jobs, and remove replicas that are no longer wanted, while the context is open."""
+        sources = [*self._reader.sources(), *self._follower.sources()]
         try:
-            while True:
-                self._woken.clear()
-                try:
-                    # Do nothing without quorum, because other nodes may have taken over the guests.
-                    if self._store.membership.quorate:
-                        await self._reconcile()
-                        self._configure()
-                        self._retry_returned_targets()
-                        await self._follow_guests()
-                        self._handle_event(
-                            Tick([id for id in self._runs if self._follower.progress(id).is_bulk])
-                        )
-                        await self._publish_errors()
-                    else:
-                        self._reachable = frozenset()
-                except KvorumError as error:
-                    log.info("replication: %s", error)
-                due = [job.due for job in self._state.jobs.values() if job.due and not job.running]
-                wait = min([LONGEST_WAIT_S, *(due_at - time.time() for due_at in due)])
-                try:
-                    async with asyncio.timeout(max(0.02, wait)):
-                        await self._woken.wait()
-                except TimeoutError:
-                    pass
+            async with running(self._steps, Reconciler("changes of guests", self._gather, on=sources)):
+                yield
         finally:
-            for run in self._runs.values():
-                run.cancel()
-            await asyncio.gather(*self._runs.values(), return_exceptions=True)
+            async with cancelled_on_exit(*self._runs.values()):
+                pass
+
+    async def _gather(self) -> None:
+        if jobs(self._store):
+            await clock.sleep(GATHER_S)
+        self._steps.wake()
+
+    async def _step(self) -> float | None:
+        if not self._store.membership.quorate:  # other nodes may have taken over the guests
+            self._reachable = frozenset()
+            return None
+        await self._reconcile()
+        self._configure()
+        self._retry_returned_targets()
+        await self._follow_guests()
+        now = time.time()  # a job that is due by now and doesn't start waits for the end of a run
+        self._handle_event(Tick([id for id in self._runs if self._follower.progress(id).is_bulk]))
+        self._publish_errors()
+        waits = [job.due - now for job in self._state.jobs.values() if job.due and job.due > now]
+        return min([*waits, LOOK_S] if self._is_under_way() else waits, default=None)
+
+    def _is_under_way(self) -> bool:
+        all_jobs = jobs(self._store)
+        starting = {*self._store.membership.online} - self._reachable
+        return bool(
+            self._unsettled
+            or self._follower.is_waiting
+            or self._told != self._published
+            or self._bitmap_jobs - all_jobs.keys()
+            or any(job.running or job.failures or job.target in starting for job in self._state.jobs.values())
+            or any(job.removing and job.target == self._store.node for job in all_jobs.values())
+        )
 
     def _not_enabled(self, id: str) -> KvorumError:
         job, store = jobs(self._store).get(id), self._store
@@ -338,19 +353,20 @@ class Runner:
         if ids := await self._follower.due(local, self._reachable):
             self._handle_event(Changed(ids))
 
-    async def _publish_errors(self) -> None:
+    def _publish_errors(self) -> None:
         """Tell all nodes which jobs fail or catch up, and which replicas can't be removed."""
         errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
         removed = (id for id, job in jobs(self._store).items() if job.removing and id in self._unsettled)
         errors |= {id: self._unsettled[id] for id in removed}
         # This round's changes take a moment to come back from the store, so the next round reports them.
-        if (told := (set(self._errors.entries), set(self._catch_ups.entries))) != self._last_told:
-            self._last_told = told
+        if self._told != self._published:
+            self._told = self._published
             self._on_change()
-        await self._errors.update(errors)
-        await self._catch_ups.update(
-            {id: self._percent(id) for id, job in self._state.jobs.items() if job.is_catching_up}
-        )
+        percents = {id: self._percent(id) for id, job in self._state.jobs.items() if job.is_catching_up}
+        if errors or percents or any(self._published):  # an earlier daemon's errors stay until they expire
+            self._store.keep_published(ERRORS_KEY, encode_errors(errors) if errors else None)
+            self._store.keep_published(CATCH_UP_KEY, msgspec.msgpack.encode(percents) if percents else None)
+        self._published = set(errors), set(percents)
 
     def _percent(self, id: str) -> int:
         return self._follower.progress(id).percent if self._state.jobs[id].running else 0
@@ -372,6 +388,7 @@ class Runner:
     def _handle_event(self, event: Event) -> None:
         self._state, started = schedule.step(self._state, event, time.time())
         for id in started:
+            self._steps.wake()
             job_log = self._logs[id] = JobLog()
             run = self._run(id, job_log, self._pauses.get(id.partition("-")[0]))
             task = self._runs[id] = asyncio.create_task(run, name=f"replication {id}")
@@ -411,7 +428,7 @@ class Runner:
                 log.warning("replication job %s: %s", id, ended.error)
         self._runs.pop(id, None)
         self._handle_event(ended)
-        self._woken.set()
+        self._steps.wake()
         await self._notify_failure(id, ended)
         return ended
 
@@ -433,13 +450,13 @@ class Runner:
                 if jobs(self._store).get(job.id, job).target != job.target:
                     return
 
+        def is_in_the_way() -> bool:
+            progress = self._follower.progress(job.id)
+            return progress.can_make_way and schedule.keeps_waiting(self._state, job.id, time.time())
+
         async def until_in_the_way() -> None:
-            await asyncio.sleep(SHARE_S)
-            while True:
-                progress = self._follower.progress(job.id)
-                if progress.can_make_way and schedule.keeps_waiting(self._state, job.id, time.time()):
-                    return
-                await asyncio.sleep(LONGEST_WAIT_S)
+            await clock.sleep(SHARE_S)
+            await until(is_in_the_way, every_s=LOOK_S)
 
         state = self._state.jobs[job.id]
         run = self._follower.run(job, job_log, forced=state.on_request, extra=state.on_change)
@@ -505,3 +522,8 @@ class Runner:
                 edit.write(FILE, change(edit.text(FILE)))
 
         await edit_files(self._store, change_existing, who="root@pam")
+
+
+async def _after(runs: list[asyncio.Task[Ended]]) -> None:
+    """Wait until these runs have ended. If there are none, give a waiting job the time to begin."""
+    await (asyncio.wait(runs) if runs else clock.sleep(schedule.FIRST_RETRY_S))

@@ -70,13 +70,18 @@ async def ask(store: Store, job: Job) -> None:
     await update(store, job, asked_for=read(store, job).asked_for or time.time() + ASKED_S)
 
 
+def with_removed(store: Store) -> list[str]:
+    """Returns the paths of the files that have an entry of a job that no longer exists."""
+    files = (store.read(f"{FOLDER}/{name}") for name in store.names(FOLDER))
+    return [file.path for file in files if file and _parse(file.text).keys() - jobs(store).keys()]
+
+
 async def forget_removed(store: Store) -> None:
     """Delete the entries of the jobs that no longer exist. Raises ``KvorumError``."""
 
     def change(edit: Edit) -> None:
-        for path in (f"{FOLDER}/{name}" for name in store.names(FOLDER)):
-            if (file := store.read(path)) is not None and _parse(file.text).keys() - jobs(store).keys():
-                _write(edit, path, _parse(edit.text(path)))
+        for path in with_removed(store):
+            _write(edit, path, _parse(edit.text(path)))
 
     await edit_files(store, change, who="root@pam")
 

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import time
 from collections import Counter
 from collections.abc import Callable
 
 from kvorum.blocks.block_set import BlockSet
+from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.jobs.config import FILE, Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.schedule import FIRST_RETRY_S
@@ -65,6 +66,8 @@ class Verifier:
         self._scheduled: dict[str, asyncio.Task[None]] = {}
         self._failures = Counter[str]()
         self._retry_at: dict[str, float] = {}
+        files = self._store.on_files(FILE, verified.FOLDER, f"nodes/{self._store.node}/")
+        self.reconciler = Reconciler("verifications", self._step, on=[files])
 
     async def verify(self, id: str, task_log: TaskLog) -> None:
         """Verify a job's whole replica at full speed, and mend it. Raises ``KvorumError``."""
@@ -80,12 +83,12 @@ class Verifier:
         finally:
             self._requested.discard(id)
 
-    async def run_forever(self) -> None:
-        """Carry out the verifications that become due."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            with contextlib.suppress(KvorumError):  # the store takes no writes just now
-                await self.run_due()
+    async def _step(self) -> None:
+        has_jobs = any(self._manager.registry.exists(job.vmid) for job in jobs(self._store).values())
+        if has_jobs or verified.with_removed(self._store):
+            await clock.sleep(LOOK_S)
+            self.reconciler.wake()
+            await self.run_due()
 
     async def run_due(self) -> None:
         """Carry out each verification that is due. Raises ``KvorumError`` only if the store does."""
@@ -106,7 +109,7 @@ class Verifier:
     def _can_verify(self, job: Job) -> bool:
         if job.disabled or job.removing or not self._manager.registry.exists(job.vmid):
             return False
-        if job.id in self._requested or time.monotonic() < self._retry_at.get(job.id, 0.0):
+        if job.id in self._requested or clock.now() < self._retry_at.get(job.id, 0.0):
             return False
         state = self._reader.of_job(job)  # a job that does not work is a problem already
         return state is not None and state.usable and not (state.neglect or self._sender.has_old_target(job))
@@ -126,7 +129,7 @@ class Verifier:
                 del self._failures[job.id]
             self._failures[job.id] += not isinstance(error, GuestLocked)
             if self._failures[job.id] >= FAILURES:
-                self._retry_at[job.id] = time.monotonic() + RETRY_S
+                self._retry_at[job.id] = clock.now() + RETRY_S
                 await verified.update(self._store, job, error=str(error).rstrip(".")[:300])
                 self._on_change()
 
@@ -143,7 +146,7 @@ class Verifier:
             if verification.is_slow and not verification.is_done:
                 if self._runner.enabled(job.id).verify is None:
                     return
-                await asyncio.sleep(min(SLICE_S, time.monotonic() - began))
+                await _rest(began)
         if verification.damage:
             await self._mend(verification)
         await verified.update(
@@ -165,7 +168,7 @@ class Verifier:
                 needs_run = True
             except GuestLocked as error:
                 verification.log.line(f"{(reason := str(error))}; the verification goes on afterwards")
-                await asyncio.sleep(FIRST_RETRY_S)
+                await clock.sleep(FIRST_RETRY_S)
         raise GuestLocked(reason)
 
     async def _update_replica(self, verification: Verification) -> None:
@@ -243,3 +246,8 @@ class Verifier:
             }
         except ValueError:
             return {}
+
+
+async def _rest(began: float) -> None:
+    """Leave the guest without a point in time for as long as the last slice has taken."""
+    await clock.sleep(min(SLICE_S, time.monotonic() - began))

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import logging
+from functools import partial
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.replication.sync.target import SessionHost
 from kvorum.storage.space import Space, shortage
 
@@ -17,20 +16,15 @@ _FASTEST_BYTES_S = 4 << 30
 """The pause between two looks is too short to fill a storage at this speed."""
 
 
-async def watch_reserve(sessions: SessionHost, space: Space) -> None:
-    """Look at the storages of the sessions, while there are any. Runs until it is cancelled."""
-    while True:
-        sessions.has_begun.clear()
-        pause_s = LONGEST_PAUSE_S
-        with contextlib.suppress(KvorumError, TimeoutError):  # the guest's probe notices a failed storage
-            pause_s = await _look(sessions, space)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(pause_s if sessions.attached() else None):
-                await sessions.has_begun.wait()
+def watch_reserve(sessions: SessionHost, space: Space) -> Reconciler:
+    """Returns the reconciler that looks at the storages of the sessions, while there are any."""
+    return Reconciler("space of replicas", partial(_look, sessions, space), on=[sessions.has_begun.watch])
 
 
-async def _look(sessions: SessionHost, space: Space) -> float:
+async def _look(sessions: SessionHost, space: Space) -> float | None:
     """Returns the seconds until the next look."""
+    if not sessions.attached():
+        return None
     by_job = sessions.storages()
     statuses = await space.look(name for names in by_job.values() for name in names)
     for job, names in by_job.items():

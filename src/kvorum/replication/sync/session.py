@@ -10,7 +10,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.guest_errors import QmpError
+from kvorum.core.reconciler import Signal
 from kvorum.core.waiting import until_done
 from kvorum.guests.registry import path_on
 from kvorum.lifecycle.manager import GuestManager
@@ -68,7 +70,7 @@ class Session:
         """Whether the replica has failed, so that the guest's writes may be waiting."""
         self.leaves = 0
         """How often somebody has needed the guest to be alone."""
-        self.changed = asyncio.Event()
+        self.changed = Signal()
         self._store, self._sender = manager.store, sender
         self._is_known = self.graph is None
         self._failures, self._rejoin_at = 0, 0.0
@@ -94,7 +96,7 @@ class Session:
     @property
     def may_rejoin(self) -> bool:
         """Whether the delay after the replica's last failure is over."""
-        return time.monotonic() >= self._rejoin_at
+        return clock.now() >= self._rejoin_at
 
     def recorded(self) -> str:
         """Returns the session that stands in the record, or ""."""
@@ -120,7 +122,7 @@ class Session:
         finally:
             self._cancel_join()
             await until_done(task)
-            self.changed.set()
+            self.changed.notify()
         if not task.cancelled():
             task.result()
 
@@ -181,7 +183,7 @@ class Session:
                     raise
                 self.state = protocol.done(self.state, step)
                 is_wanted = is_wanted and step is not Step.RELEASE  # a failed join is not repeated at once
-                self.changed.set()
+                self.changed.notify()
 
     async def _take(self, step: Step, base: Base | None) -> None:
         if step is Step.WITHDRAW:
@@ -253,13 +255,13 @@ class Session:
         if self.is_in_sync:
             self._note_end(reason)
         if is_news:
-            self._rejoin_at = time.monotonic() + min(LONGEST_DELAY_S, 2.0 ** min(self._failures, 10))
+            self._rejoin_at = clock.now() + min(LONGEST_DELAY_S, 2.0 ** min(self._failures, 10))
             self.reason, self._failures = reason, self._failures + 1
         self.state, self.is_broken = protocol.failed(self.state), True
         self._cancel_join()  # it may be waiting for the target's answer
-        self.changed.set()
-        await asyncio.sleep(HOLD_S)
-        await self.graph.yank()
+        self.changed.notify()
+        if not await self.guest.process.wait(HOLD_S):
+            await self.graph.yank()
 
     async def _stop_watching(self) -> None:
         if (task := self._watching) is not None:

@@ -12,18 +12,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import time
 import zlib
 from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 
-from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.core import clock
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.current_task import current_log
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
 from kvorum.interface import TaskLog
@@ -37,7 +38,6 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.replication.copies import primary
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.publication import Publication
 from kvorum.replication.sync import obstacles, reports, starts
 from kvorum.replication.sync.protocol import Entry
 from kvorum.replication.sync.reports import Report, SyncState
@@ -118,11 +118,11 @@ class Sessions(Participant):
         self._failures = failures
         self._followed: dict[int, _Followed] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._woken = asyncio.Event()
+        sources = [self._store.on_files(FILE), self._store.watch_membership, manager.changes]
+        self.reconciler = Reconciler("synchronous replication", self._step, on=sources)
         self._starts: dict[int, _Start] = {}
         self._reader = FreshnessReader(self._store)
         self._trims = Trims(manager)
-        self._reports = Publication(self._store, reports.KEY, reports.encode)
 
     # The gate
 
@@ -166,7 +166,7 @@ class Sessions(Participant):
             log.warning("VM %d starts without its replica: %s", vmid, str(error) or "no answer in time")
             await self.leave(vmid, _busy(operation))
         followed.needs_point = followed.session.is_in_sync
-        self._woken.set()
+        self.reconciler.wake()
         if followed.session.is_in_sync and (task_log := current_log()) is not None:
             task_log.line(f"VM {vmid} is in sync with node {job.target}")
 
@@ -259,7 +259,7 @@ class Sessions(Participant):
             raise
         finally:
             followed.is_running = False
-            self._woken.set()
+            self.reconciler.wake()
         followed.point, followed.error, followed.may_ask = sent.id, "", True
         return sent
 
@@ -426,9 +426,7 @@ class Sessions(Participant):
         ended = followed.session if followed is not None and guest is None else None
         followed = self._followed[vmid] = _Followed(Session(self._manager, self._sender, vmid, guest), ended)
         if guest is not None:
-            followed.task = keep_running(f"sync of VM {vmid}", partial(self._attend, followed))
-            self._tasks.add(followed.task)
-            followed.task.add_done_callback(self._tasks.discard)
+            followed.task = start_task(self._attend(followed), keep_in=self._tasks, name=f"sync of VM {vmid}")
         return followed
 
     def _drop(self, vmid: int) -> None:
@@ -437,30 +435,20 @@ class Sessions(Participant):
             if followed.task is not None:
                 followed.task.cancel()
 
-    async def run_forever(self) -> None:
-        """Follow the guests that have a synchronous job, or may still be in a session. Never returns."""
+    async def close(self) -> None:
+        """Stop following the guests, which stay in sync."""
+        sessions = [followed.session for followed in self._followed.values()]
+        self._followed.clear()
+        async with cancelled_on_exit(*self._tasks):
+            await asyncio.gather(*(session.close() for session in sessions))
 
-        async def wake_at(changes: AsyncIterator[object]) -> None:
-            async for _ in changes:
-                self._woken.set()
-
-        store = self._store
-        sources = (store.watch(FILE), store.watch_membership(), self._manager.changes())
-        try:
-            async with cancelled_on_exit(*(asyncio.create_task(wake_at(each)) for each in sources)):
-                while True:
-                    self._woken.clear()
-                    own = self._reconcile()
-                    with contextlib.suppress(KvorumError):
-                        await self._publish(own)
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(TICK_S if own or self._reports.entries else None):
-                            await self._woken.wait()
-        finally:
-            sessions = [followed.session for followed in self._followed.values()]
-            self._followed.clear()
-            async with cancelled_on_exit(*self._tasks):
-                await asyncio.gather(*(session.close() for session in sessions))
+    async def _step(self) -> float | None:
+        """Follow the guests that have a synchronous job, or may still be in a session."""
+        own = self._reconcile()
+        with contextlib.suppress(KvorumError):
+            entries = {job.id: report for job in own if (report := self._report(job))}
+            self._store.keep_published(reports.KEY, reports.encode(entries) if entries else None)
+        return TICK_S if own else None
 
     def _reconcile(self) -> list[Job]:
         """Give each guest that needs one a session. Returns the synchronous jobs of this node's guests."""
@@ -471,49 +459,49 @@ class Sessions(Participant):
             if self._guest(vmid) is None and not registry.exists(vmid):
                 self._drop(vmid)
             elif (followed := self._of(vmid)) is not None:
-                followed.session.changed.set()
+                followed.session.changed.notify()
         return [job for job in own if not job.removing]
 
     async def _attend(self, followed: _Followed) -> None:
-        async def note_times() -> None:
-            while True:
-                await asyncio.sleep(TIMES_S)
-                if followed.session.is_in_sync:
-                    with contextlib.suppress(KvorumError):
-                        await self._points.tracker.note_times(followed.session.vmid)
-
-        async with cancelled_on_exit(asyncio.create_task(note_times())):
-            await self._follow(followed)
-
-    async def _follow(self, followed: _Followed) -> None:
-        """Take a running guest out of sync when that is due, and try until it has succeeded."""
         session, last_error = followed.session, ""
-        while True:
-            session.changed.clear()
+
+        async def note_times() -> float:
+            if session.is_in_sync:
+                with contextlib.suppress(KvorumError):
+                    await self._points.tracker.note_times(session.vmid)
+            return TIMES_S
+
+        async def follow() -> None:
+            nonlocal last_error
             try:
-                await session.inspect()
-                if reason := self._why_leave(session):
-                    if stall := await self._stall(session):
-                        await asyncio.sleep(TICK_S)
-                        raise ReplicationError(f"{stall}, so it stays in sync")
-                    session.is_broken |= self._has_lost_target(session)
-                    await session.leave(reason)
-                    self._woken.set()
-                elif session.is_in_sync:
-                    followed.may_ask = True
-                    await self._check_state_disks(followed)
-                elif session.is_alone and (
-                    followed.foreseen is None or (followed.foreseen and followed.is_running)
-                ):
-                    await self._foresee(followed)
+                await self._follow(followed)
                 last_error = ""
             except KvorumError as error:
                 if str(error) != last_error:
                     log.warning("VM %d: its synchronous replication has to wait: %s", session.vmid, error)
                 last_error = str(error)
-                await asyncio.sleep(HOLDING_TICK_S if session.is_broken else TICK_S)
-                continue
-            await session.changed.wait()
+                await clock.sleep(HOLDING_TICK_S if session.is_broken else TICK_S)
+                session.changed.notify()
+
+        async with running(Reconciler(f"times of VM {session.vmid}", note_times)):
+            await Reconciler(f"sync of VM {session.vmid}", follow, on=[session.changed.watch]).run()
+
+    async def _follow(self, followed: _Followed) -> None:
+        """Take a running guest out of sync if that is due. Raises ``KvorumError``."""
+        session = followed.session
+        await session.inspect()
+        if reason := self._why_leave(session):
+            if stall := await self._stall(session):
+                await clock.sleep(TICK_S)
+                raise ReplicationError(f"{stall}, so it stays in sync")
+            session.is_broken |= self._has_lost_target(session)
+            await session.leave(reason)
+            self.reconciler.wake()
+        elif session.is_in_sync:
+            followed.may_ask = True
+            await self._check_state_disks(followed)
+        elif session.is_alone and (followed.foreseen is None or (followed.foreseen and followed.is_running)):
+            await self._foresee(followed)
 
     async def _stall(self, session: Session) -> str:
         """Returns why leaving sync would not let a guest write. A disk that hangs silences the probe too."""
@@ -527,7 +515,7 @@ class Sessions(Participant):
                 obstacle = await self.guest_obstacle(followed.session.vmid)
             if followed.foreseen not in ("", obstacle):
                 followed.foreseen = obstacle
-                self._woken.set()
+                self.reconciler.wake()
 
     def _has_lost_target(self, session: Session) -> bool:
         """Returns whether a release need not wait for the writes that are on their way to the replica."""
@@ -547,7 +535,7 @@ class Sessions(Participant):
 
     async def _check_state_disks(self, followed: _Followed) -> None:
         """Note a change of the EFI disk or the TPM. Their writes don't wait, so only a run copies them."""
-        guest, now = followed.session.guest, time.monotonic()
+        guest, now = followed.session.guest, clock.now()
         job = sync_job(self._store, followed.session.vmid)
         if guest is None or job is None or followed.is_running or now < followed.checked_at + STATE_DISKS_S:
             return
@@ -574,9 +562,6 @@ class Sessions(Participant):
         return 0
 
     # Reports
-
-    async def _publish(self, own: Collection[Job]) -> None:
-        await self._reports.update({job.id: report for job in own if (report := self._report(job))})
 
     def _report(self, job: Job) -> Report | None:
         if (followed := self._followed.get(job.vmid)) is None or followed.session.guest is None:

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import Signal
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry
@@ -74,8 +75,8 @@ class SessionHost:
     ) -> None:  # fmt: skip
         """``folder`` vanishes with a reboot, and ``records`` does not."""
         self._overlays, self._reassigning = partial(Overlays, records), asyncio.Lock()
-        self.has_begun = asyncio.Event()
-        """Set when a session begins."""
+        self.has_begun = Signal()
+        """Tells that a session has begun."""
         self._store, self._storages, self._replicas = store, storages, replicas
         self._resources, self._folder = resources, folder
         self._volumes = StorageVolumes(storages, store)
@@ -170,7 +171,7 @@ class SessionHost:
             )
             self.attached()[job] = _Hosted(server, volumes, is_settled=True)
             stack.pop_all()
-        self.has_begun.set()
+        self.has_begun.notify()
         return server.endpoint
 
     async def confirm(self, job: str, session: str) -> None:

@@ -135,7 +135,7 @@ class NewReplica:
             deferred=left.point if deferred else "",
         )
         await durable.in_thread(self._replicas.register, replica)
-        self._replicas.changed.set()
+        self._replicas.changed.notify()
 
     async def _allocate(self, key: str, volume: VolumeId, size: int) -> VolumeId:
         def reserve(name: str) -> None:

@@ -10,7 +10,9 @@ from dataclasses import dataclass, field
 
 from kvorum.blocks import copier
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import Reconciler
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.comparison import Comparison, all_blocks, packed_within
 from kvorum.replication.transfer.replica import Draft
@@ -80,25 +82,34 @@ class Progress:
             return None
         return max(1, round((now - self.since) * (total - done) / done))
 
-    async def log_forever(self, log: TaskLog) -> None:
-        """Log the remaining time, ever more rarely."""
+    def logger(self, log: TaskLog) -> Reconciler:
+        """Returns a reconciler that logs the remaining time, ever more rarely."""
         pause_s = _FIRST_LINE_S
-        while True:
-            await asyncio.sleep(pause_s)
+
+        async def step() -> float:
+            nonlocal pause_s
             if (seconds := self.remaining_s(time.monotonic())) is not None:
                 log.line(f"{self.phase}, {time_left(seconds)}")
                 pause_s = min(2 * pause_s, _LAST_LINE_S)
+            return pause_s
 
-    async def save_forever(self, point: str, save: Callable[[Draft], Awaitable[object]]) -> None:
-        """Pass a new draft to ``save`` every few seconds."""
-        saved = None
-        while True:
-            await asyncio.sleep(DRAFT_S)
+        return Reconciler("progress of a run", step)
+
+    def saver(self, point: str, save: Callable[[Draft], Awaitable[object]]) -> Reconciler:
+        """Returns a reconciler that passes a new draft to ``save`` every few seconds."""
+        saved: Draft | None = None
+
+        async def step() -> float:
+            nonlocal saved
+            await clock.sleep(DRAFT_S)  # a short run needs no draft
             if self.is_bulk and self.remainders and (draft := await self._draft(point)) != saved:
                 self.can_make_way = False
                 with contextlib.suppress(KvorumError):  # the run notices a target's failure by itself
                     await save(draft)
                     saved, self.can_make_way = draft, self.can_resume and saved is not None
+            return 0.0
+
+        return Reconciler("draft of a run", step)
 
     async def _draft(self, point: str) -> Draft:
         suspects, unsent = {}, {}

@@ -20,6 +20,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
+from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.transfer import carried
@@ -52,8 +53,8 @@ class Replicas:
         self._folder = folder
         self._tidied: set[str] = set()
         """The jobs whose replicas are known to have no leftover volumes or snapshots."""
-        self.changed = asyncio.Event()
-        """Set when a record was written."""
+        self.changed = Signal()
+        """Tells that a record was written or removed."""
         self._receiving: dict[str, Mapping[str, Disk]] = {}
         """The disks that are being received, by job."""
         self._wanted: dict[str, Mapping[str, Labels]] = {}
@@ -115,7 +116,7 @@ class Replicas:
                 await self.find_vanished(job)
         except (KvorumError, TimeoutError):
             self._unchecked.add(job)
-            self.changed.set()
+            self.changed.notify()
 
     async def find_vanished(self, job: str) -> set[str]:
         """Returns the volumes of a replica that no longer exist. Raises ``KvorumError``.
@@ -131,7 +132,7 @@ class Replicas:
         if gone != self._vanished.get(job, set()) or job in self._unchecked:
             self._unchecked.discard(job)
             self._vanished[job] = gone
-            self.changed.set()
+            self.changed.notify()
         return gone
 
     async def check(self, job: str) -> bool:
@@ -629,7 +630,7 @@ class Replicas:
         self._cache.pop(job, None)
         self._tidied.discard(job)
         await durable.in_thread(self._record(job).remove)
-        self.changed.set()
+        self.changed.notify()
         return id
 
     async def remove_point(self, replica: Replica, id: str) -> None:
@@ -664,6 +665,7 @@ class Replicas:
             self._changed_jobs.discard(job)
             self._known.difference_update(replica.all_volumes)
             await durable.in_thread(self._record(job).remove)
+            self.changed.notify()
 
     async def _tidy(self, replica: Replica) -> Replica:
         """Remove the volumes and snapshots that a replica no longer needs.
@@ -694,7 +696,7 @@ class Replicas:
 
     async def _write(self, replica: Replica) -> None:
         await durable.in_thread(self._write_blocking, replica)
-        self.changed.set()
+        self.changed.notify()
 
     def _write_blocking(self, replica: Replica) -> None:
         self._cache.pop(replica.job, None)

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core import reconciler
 from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
@@ -318,10 +318,10 @@ class Sender:
         progress.is_bulk = any(
             _is_bulk(ready, point.disks[key], base) for key in sizes.keys() - {*STATE_DISKS}
         )
-        loops = [progress.log_forever(log)]
-        loops += [] if self.has_old_target(job) else [progress.save_forever(point.id, save)]
+        loops = [progress.logger(log)]
+        loops += [] if self.has_old_target(job) else [progress.saver(point.id, save)]
         try:
-            async with cancelled_on_exit(*map(asyncio.create_task, loops)):
+            async with reconciler.running(*loops):
                 return await room.guard(send())
         finally:
             progress.can_make_way = False

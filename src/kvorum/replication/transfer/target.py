@@ -18,10 +18,11 @@ from pathlib import Path
 import msgspec
 
 from kvorum.blocks import storage_daemon
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.reconciler import until
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry, config_file
@@ -57,8 +58,8 @@ KEEP_OPEN_S = 20.0
 
 If the next run begins within this time, it reuses the processes that serve the volumes.
 """
-BUSY_CHECKS = 600
-"""Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
+BUSY_S = 60.0
+"""How long a run waits for another operation to release the guest."""
 AWAITED_S = 60.0
 """How long a container's migration may take to use a restore point, before that gets its snapshots."""
 
@@ -131,6 +132,7 @@ class Receiver:
         self.replicas = replicas
         self.names = DiskNames(storages, replicas, renames, sessions.renaming)
         self.sessions = sessions
+        self.reserve_watch = watch_reserve(sessions, storages.space)
         self._store = store
         self._storages = storages
         self._folder = folder
@@ -161,10 +163,9 @@ class Receiver:
         It may be a migration that has just moved the guest away, and is about to turn the guest's old volumes
         into the replica.
         """
-        for _ in range(BUSY_CHECKS):
-            if not self.is_busy(vmid):
-                return
-            await asyncio.sleep(0.1)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(BUSY_S):
+                await until(lambda: not self.is_busy(vmid), every_s=0.1)
 
     async def begin(self, request: Request) -> Ready:
         """Prepare the replica's volumes for a new run. Raises ``KvorumError``.
@@ -646,10 +647,6 @@ class Receiver:
                     if is_left(await self.replicas.current(replica.job)):
                         await self.discard(replica.job)
 
-    async def watch_reserve(self) -> None:
-        """End each session whose storage is down to its reserve. Runs until it is cancelled."""
-        await watch_reserve(self.sessions, self._storages.space)
-
     async def close(self) -> None:
         """Stop serving all volumes, except in sessions. A running operation first gets ``CLOSE_S``."""
         for job in {*self._server_stacks, *self._cleanup_tasks}:
@@ -706,7 +703,7 @@ class Receiver:
             log.info("replication job %s: expired restore points are removed later: %s", job, error)
         finally:
             lock.release()
-        await asyncio.sleep(KEEP_OPEN_S)
+        await clock.sleep(KEEP_OPEN_S)
         async with lock:
             del self._cleanup_tasks[job]
             await self.stop_serving(job)

@@ -7,6 +7,7 @@ stays in sync, and a mark stays.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ import msgspec
 
 from kvorum.blocks.block_set import BlockSet
 from kvorum.core.guest_errors import GuestLocked
+from kvorum.core.reconciler import until
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.interface import TaskLog
 from kvorum.operations.point_in_time import PointDisk, PointInTime
@@ -95,11 +97,12 @@ class Verification:
                 began, size = time.monotonic(), await comparison.step()
                 self._show(sum({**positions, key: comparison.position}.values()), sum(sizes.values()))
                 # Leave the disks to the guests for at least half of the time.
-                until = began + max(size / SLOW_BYTES_S, 2 * (time.monotonic() - began))
-                while self.is_slow and not must_end():
-                    if (left_s := until - time.monotonic()) <= 0:
-                        break
-                    await asyncio.sleep(min(_LOOK_S, left_s))
+                busy_s = time.monotonic() - began
+                if self.is_slow:
+                    with contextlib.suppress(TimeoutError):
+                        await until(
+                            must_end, every_s=_LOOK_S, within_s=max(size / SLOW_BYTES_S - busy_s, busy_s)
+                        )
                 if must_end():
                     break
             positions[key], found[key] = comparison.position, comparison.found

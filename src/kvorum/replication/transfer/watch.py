@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.replication.jobs.config import FILE, jobs_to_here
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Store
 
-WATCH_S = 10.0
-"""How often the target checks that the volumes of its replicas still exist."""
+ANSWER_S = 10.0
+"""How long a storage may take for a check."""
 CHECK_S = 3600.0
 """How often the target lists the snapshots of its replicas between runs. Each list may take a process."""
 
@@ -23,28 +25,27 @@ class ReplicaWatch:
     def __init__(self, store: Store, receiver: Receiver) -> None:
         self._store, self._receiver = store, receiver
         self._replicas, self._sessions = receiver.replicas, receiver.sessions
+        self.checked = asyncio.Event()
+        """Set when the restore points have been checked for the first time."""
+        self._has_settled = False
+        self._due: dict[str, float] = {}
+        """When each job's restore points are checked next."""
+        sources = [self._replicas.changed.watch, store.on_files(FILE)]
+        self.points = Reconciler("restore points", self._check_points, on=sources)
+        self.volumes = Reconciler("replica volumes", self._watch_volumes, on=sources)
 
-    async def watch_points(self, checked: asyncio.Event) -> None:
-        """Check that the volumes still have their restore points, at once and then every ``CHECK_S``.
-
-        ``checked`` is set after the first round. Runs until it is cancelled.
-        """
-        waiting: dict[str, float] = {}
-        while True:
-            waiting = await self._check_points(waiting)
-            checked.set()
-            await asyncio.sleep(WATCH_S)
-
-    async def _check_points(self, waiting: dict[str, float]) -> dict[str, float]:
-        """Check the jobs that are due. ``waiting`` and the result have the time of each next check."""
+    async def _check_points(self) -> float | None:
+        """Check that the volumes still have their restore points, at once and then every ``CHECK_S``."""
+        if self.checked.is_set():
+            await _next_tick()
         replicas = await asyncio.to_thread(self._replicas.all)
-        waiting = {replica.job: waiting.get(replica.job, 0.0) for replica in replicas}
+        waiting = self._due = {replica.job: self._due.get(replica.job, 0.0) for replica in replicas}
         self._receiver.forget_runs(waiting)
         for job in list(waiting):
-            if time.monotonic() < waiting[job]:
+            if clock.now() < waiting[job]:
                 continue
             with contextlib.suppress(KvorumError, TimeoutError):
-                async with asyncio.timeout(WATCH_S), self._receiver.locks[job]:
+                async with asyncio.timeout(ANSWER_S), self._receiver.locks[job]:
                     replica = await self._receiver.replica(job)
                     if not replica.lent and await self._replicas.check(job):
                         await self._receiver.stop_serving(job)
@@ -52,23 +53,29 @@ class ReplicaWatch:
                         (await self._receiver.replica(job)).before_loss
                         or await self._replicas.find_vanished(job)
                     ):
-                        waiting[job] = time.monotonic() + CHECK_S
-        return waiting
+                        waiting[job] = clock.now() + CHECK_S
+        self.checked.set()
+        return min(waiting.values()) - clock.now() if waiting else None
 
-    async def watch_volumes(self) -> None:
-        """Look for vanished volumes, and for sessions that are over. Runs until it is cancelled."""
-        for job in list(self._sessions.attached()):
-            async with self._receiver.locks[job]:  # an interrupted merge may be holding the guest's writes
-                await self._sessions.settle(job)
-        while True:
-            await self._check_volumes()
-            await asyncio.sleep(WATCH_S)
+    async def _watch_volumes(self) -> None:
+        """Look for vanished volumes and for sessions that are over, at each tick while there are replicas."""
+        if self._has_settled:
+            await _next_tick()
+        else:
+            for job in list(self._sessions.attached()):
+                async with self._receiver.locks[job]:  # an interrupted merge may hold the guest's writes
+                    await self._sessions.settle(job)
+            self._has_settled = True
+        await self._check_volumes()
 
     async def _check_volumes(self) -> None:
-        for replica in await asyncio.to_thread(self._replicas.all):
+        replicas = await asyncio.to_thread(self._replicas.all)
+        if replicas or jobs_to_here(self._store):
+            self.volumes.wake()
+        for replica in replicas:
             with contextlib.suppress(KvorumError, TimeoutError):
                 if not self._receiver.locks[replica.job].locked():
-                    await self._replicas.watch(replica.job, WATCH_S)
+                    await self._replicas.watch(replica.job, ANSWER_S)
                 if (replica.session or replica.owed) and self._store.membership.quorate:
                     await self._end_session_if_over(replica.job)
                 elif self._is_cut_off(replica) and await self._receiver.is_large(replica):
@@ -100,3 +107,8 @@ class ReplicaWatch:
                 await self._receiver.stop_serving(job)
                 await self._sessions.end(job)
             await self._sessions.settle(job)
+
+
+async def _next_tick() -> None:
+    """A run writes its record many times, and must not meet a check after each."""
+    await clock.current().alarm((clock.now() // TICK_S + 1) * TICK_S)
