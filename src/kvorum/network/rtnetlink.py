@@ -26,7 +26,9 @@ _PEER, _FORWARD_DELAY, _STP_STATE = 1, 1, 5
 _QDISC = struct.Struct("=4xiIII")
 """``struct tcmsg``: the interface, the handle, the parent, and a filter's priority and protocol."""
 _ROOT_HANDLE, _INGRESS_HANDLE, _ALL_PROTOCOLS = 0x10000, 0xFFFF0000, 50 << 16 | socket.htons(3)
-_PARAMETERS, _RATE_TABLE, _ACTIONS, _RECLASSIFY = 1, 2, 2, 1
+_PARAMETERS, _RATE_TABLE, _ACTIONS, _DROP = 1, 2, 2, 2
+_ANY_SIZE = 0xFFFFFFFF
+"""A policer's MTU. By default, it would drop each frame of more than 2,040 bytes."""
 _RATE = struct.Struct("=B3xh2xI12x")
 """``struct tc_ratespec``, and an empty one for the peak rate."""
 _CELL_LOG, _TICK_NS = 3, 64
@@ -82,7 +84,7 @@ def police(index: int, rate_bytes_s: int, burst_bytes: int) -> None:
     """Drop what an interface receives beyond a rate (tc-police(8))."""
     ingress = _QDISC.pack(index, _INGRESS_HANDLE, INGRESS, 0) + attribute(KIND, "ingress")
     netlink.request(netlink.ROUTE, _NEW_QDISC, ingress, _NEW)
-    excess = struct.pack("=4xi4xI4x", _RECLASSIFY, _ticks(burst_bytes, rate_bytes_s))
+    excess = struct.pack("=4xi4xII", _DROP, _ticks(burst_bytes, rate_bytes_s), _ANY_SIZE)
     action = _bucket("police", excess + _RATE.pack(_CELL_LOG, -1, rate_bytes_s) + bytes(12), rate_bytes_s)
     rule = _of_kind("matchall", attribute(_ACTIONS, attribute(1, action)))
     head = _QDISC.pack(index, 0, _INGRESS_HANDLE, _ALL_PROTOCOLS)

@@ -46,7 +46,7 @@ def test_a_pair_is_made_attached_limited_and_removed() -> None:
     for _ in range(2):
         wiring.remove_rate(port)
         wiring.set_rate(port, Cable("vmbr0", 1500, rate_bytes_s=1_000_000))
-    assert "rate 8Mbit burst 64Kb lat 50ms" in shell("tc qdisc show dev a")
+    assert "rate 8Mbit burst 96Kb lat 50ms" in shell("tc qdisc show dev a")
     wiring.remove_rate(port)
     wiring.remove_rate(port)
     rtnetlink.change(port, master=0, up=False)

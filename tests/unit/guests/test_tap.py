@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import errno
+import struct
 from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
 
+from kvorum.core import netlink
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Nic
 from kvorum.network.links import tap, wiring
-from kvorum.network.links.vlan import Bridge
+from kvorum.network.links.vlan import MIN_RATE_BYTES_S, Bridge, Cable
 
 LINKS = {"vmbr0": 1, "vmbr1": 2, "tap100i0": 3}
 REFUSED_VLAN, REFUSED_RATE = 13, 13_000_000
@@ -103,3 +105,16 @@ async def test_a_tap_that_cannot_be_restored_stays_down(kernel: Kernel) -> None:
     with pytest.raises(GuestError, match="can't be restored either: bridge 'vmbr9' does not exist"):
         await change("bridge=vmbr1,tag=13", old="bridge=vmbr9")
     assert kernel.state == "down"
+
+
+def test_a_rate_limit_passes_the_largest_frames_and_drops_the_excess(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent = list[bytes]()
+    monkeypatch.setattr(netlink, "request", lambda protocol, type, payload, flags: sent.append(payload))
+    wiring.set_rate(3, Cable("vmbr0", 9000, rate_bytes_s=MIN_RATE_BYTES_S))
+    value = sent[-1][20:]
+    for type in (2, 2, 1, 2, 1):  # the options, their actions, the first, its options, its struct tc_police
+        value = netlink.attributes(value)[type]
+    _, action, _, burst_ticks, mtu = struct.unpack_from("=5I", value)
+    assert action == 2, "TC_ACT_SHOT"
+    assert mtu > 65535
+    assert burst_ticks * 64e-9 * MIN_RATE_BYTES_S >= 45 * 1514, "the segments of one offloaded frame"

@@ -15,10 +15,10 @@ from kvorum.network.links.vlan import DEFAULT_VLAN, Cable
 from kvorum.network.rtnetlink import INGRESS, PVID, RANGE_BEGIN, RANGE_END, ROOT, UNTAGGED
 
 _BURST_S = _LATENCY_S = 0.05
-_BURST_BYTES_MIN = 64 << 10
+_BURST_BYTES_MIN = 96 << 10
 """The minimum burst size of a rate limit.
 
-A burst must hold a whole frame, and with segmentation offload a frame has up to 64 KiB.
+A burst must hold a whole frame. With segmentation offload, that is 64 KiB and the headers of each segment.
 """
 
 
