@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import signal
 from collections.abc import AsyncIterator, Callable, Mapping
 from types import MappingProxyType
 
@@ -74,15 +73,16 @@ async def run(
         raise ScriptFailed(f"'{path}' can't be run: {error.strerror}; {remedy}") from error
     process.ended.add_done_callback(lambda _: loop.call_later(OUTPUT_GRACE_S, output.end))
     try:
-        async with process, asyncio.timeout(deadline_s):
+        async with asyncio.timeout(deadline_s):
             async for raw in _lines(output.stream):
                 on_output(raw.decode(errors="replace").rstrip())
             code = await process.wait()
     except TimeoutError:
         raise ScriptFailed(f"the script did not end within {deadline_s:g} s and was killed") from None
     finally:
-        if process.poll() in (None, -signal.SIGKILL):
+        if process.poll() is None:
             pipe.close()
+            await process.end()
     if code:
         raise ScriptFailed(f"the script failed with exit code {code}")
 

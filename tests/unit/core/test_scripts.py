@@ -49,3 +49,19 @@ async def test_a_progress_bar_or_an_endless_line_neither_kills_the_script_nor_fi
     lines: list[str] = []
     await scripts.run("/bin/sh", "-c", script, on_output=lines.append, deadline_s=None)
     assert lines == ["30000", "dos", "", "\0" * scripts.MAX_LINE_BYTES, "end"]
+
+
+async def test_a_cancellation_spares_the_children_of_a_script_that_has_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scripts, "OUTPUT_GRACE_S", 60)
+    gate, descriptors = tmp_path / "gate", open_files()
+    wait = "do sleep 0.01; done"
+    script = f"(while [ -d /proc/$$ ]; {wait}; echo alone; until [ -e {gate} ]; {wait}; rm {gate}) &"
+    run = scripts.run("/bin/sh", "-c", script, on_output=lambda _: task.cancel(), deadline_s=None)
+    await asyncio.wait([task := asyncio.create_task(run)])
+    gate.touch()
+    async with asyncio.timeout(30):
+        while open_files() > descriptors:
+            await asyncio.sleep(0.01)
+    assert not gate.exists()
