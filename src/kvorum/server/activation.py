@@ -75,6 +75,8 @@ class Component:
     """Keys under which any node may publish."""
     records: Sequence[str] = ()
     """Files and folders that an earlier daemon may have left in ``{state}``, ``{run}`` or ``{guests}``."""
+    needs: Sequence[str] = ()
+    """Components to build first. If one failed within ``build``, this one would stay half built."""
 
 
 class Components:
@@ -91,6 +93,8 @@ class Components:
     def activate(self, name: str) -> None:
         """Build a component, unless it exists."""
         if name not in self.active:
+            for needed in self._declared[name].needs:
+                self.activate(needed)
             self.active[name] = self._declared[name].build(self._base) or nullcontext()
             self._activated.notify()
 

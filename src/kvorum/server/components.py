@@ -91,7 +91,9 @@ def views(base: Base) -> None:
     base.services.get(Recovery).add(service.finisher)
 
 
-@component("backup.vzdump", files=["jobs.cfg"], records=["{state}/backups", "{state}/backup-runs"])
+@component(
+    "backup.vzdump", files=["jobs.cfg"], records=["{state}/backups", "{state}/backup-runs"], needs=["views"]
+)
 def backups(base: Base) -> Part:
     from kvorum.backup import service as backup_service
     from kvorum.backup.vzdump.defaults import DefaultsFile
@@ -113,7 +115,7 @@ def backups(base: Base) -> Part:
 
 @component(
     "backup.restore", "backup.restore_test", "operations.restoring", "operations.container.restore",
-    records=["{state}/restore-tests"],
+    records=["{state}/restore-tests"], needs=["views"],
 )  # fmt: skip
 def restores(base: Base) -> Part:
     from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
@@ -151,7 +153,7 @@ def forecast(base: Base) -> None:
 
 
 @component(
-    "replication", "operations.migration.copies",
+    "replication", "operations.migration.copies", needs=["forecast"],
     records=[
         "{state}/replicas", "{state}/last-states", "{state}/primaries", "{state}/overlays",
         "{state}/boot-tests", "{state}/unsaved-rollbacks", "{run}/replication",
@@ -168,12 +170,11 @@ def replication(base: Base) -> Part:
     files=["ha", "replication.cfg", "copies", "replicated", "verified"],
     published=["ha-lrm-socket", "ha-crm"],
     records=["{run}/ha-lrm.sock"],
+    needs=["firewall", "replication", "migrations"],
 )  # fmt: skip
 def ha(base: Base) -> Part:
-    """Also activates all that a failover needs, such as replication."""
     from kvorum.server import failover
 
-    base.services.get(Components).activate("firewall")
     return failover.ha(base)
 
 
@@ -219,7 +220,9 @@ def links(base: Base) -> None:
     base.services.get(Recovery).add(base.services.add(Relinker, relinker).finisher(DaemonLog().warn))
 
 
-@component("rolling", files=["cluster-update.json"], records=["{state}/updates/package"])
+@component(
+    "rolling", files=["cluster-update.json"], records=["{state}/updates/package"], needs=["migrations"]
+)
 def rolling(base: Base) -> Part:
     from kvorum.ha.outlook.prospects import Prospects
     from kvorum.operations.migration.migrations import Migrations
@@ -409,7 +412,6 @@ async def record_rename(services: Services, old: VolumeId, new: VolumeId) -> Non
     from kvorum.replication.copies.last_state import LastStates
     from kvorum.replication.transfer.target import Receiver
 
-    """Update the records that list a renamed volume."""
     await services.get(Receiver).replicas.record_rename(old, new)
     await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
 

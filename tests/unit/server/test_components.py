@@ -1,6 +1,10 @@
 """Tests that a feature is loaded when it is needed, and not before."""
 
+from contextlib import suppress
+from dataclasses import replace
+from itertools import chain, repeat
 from pathlib import Path
+from unittest.mock import DEFAULT, Mock
 
 import pytest
 from built import daemon_in
@@ -60,6 +64,20 @@ async def test_each_service_activates_the_component_that_builds_it(tmp_path: Pat
     assert not services().get(Components).active
     for kind in services(lazy=False)._by_type.keys() - services()._by_type.keys():
         services().get(kind)
+
+
+@pytest.mark.parametrize("name", COMPONENTS)
+async def test_a_failed_import_leaves_no_component_half_built(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    components = daemon_in(tmp_path, MemoryStore("n1"), lazy=True).services.get(Components)
+    for key, each in COMPONENTS.items():
+        fails_once = Mock(wraps=each.build, side_effect=chain([OSError], repeat(DEFAULT)))
+        monkeypatch.setitem(COMPONENTS, key, replace(each, build=fails_once))
+    for _ in COMPONENTS:
+        with suppress(OSError):
+            components.activate(name)
+    assert name in components.active
 
 
 async def test_each_component_with_work_or_events_is_among_the_parts(
