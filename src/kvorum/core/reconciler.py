@@ -82,7 +82,9 @@ class Reconciler:
     async def run(self) -> None:
         """Work until cancelled."""
         failures = _Failures(self.name, self.retry_s)
-        async with _following(self.name, self.on, self._woken):
+        async with cancelled_on_exit(*_followers(self.name, self.on, self._woken)):
+            if self.on:
+                await clock.pass_turn()  # the sources subscribe before the first look at the state
             while True:
                 self._woken.clear()
                 pause_s = self.pause_s
@@ -133,9 +135,13 @@ async def until(
 
     It is asked at once, after each event, after each pause of ``every_s``, and a last time after
     ``within_s`` seconds of the clock. Then this function raises ``TimeoutError``.
+    No other task runs between a true result and the return, so the caller may act on it.
     """
     deadline, woken = clock.now() + within_s, asyncio.Event()
-    async with _following("a wait", on, woken):
+    followers = _followers("a wait", on, woken)
+    try:
+        if followers:
+            await clock.pass_turn()  # the sources subscribe
         while True:
             woken.clear()
             answer = condition()
@@ -145,6 +151,9 @@ async def until(
             if clock.now() >= deadline:
                 raise TimeoutError
             await _woken(woken, min(deadline, clock.now() + every_s))
+    finally:
+        for task in followers:
+            task.cancel()
 
 
 class _Failures:
@@ -169,8 +178,7 @@ class _Failures:
         return self._pause_s
 
 
-@contextlib.asynccontextmanager
-async def _following(name: str, sources: Iterable[Source], woken: asyncio.Event) -> AsyncIterator[None]:
+def _followers(name: str, sources: Iterable[Source], woken: asyncio.Event) -> list[asyncio.Task[None]]:
     async def follow(source: Source) -> None:
         failures = _Failures(name, TICK_S)
         while True:
@@ -182,11 +190,7 @@ async def _following(name: str, sources: Iterable[Source], woken: asyncio.Event)
                 await clock.sleep(failures.add(error))
                 woken.set()  # events may have been lost
 
-    tasks = [asyncio.create_task(follow(source), name=f"events for {name}") for source in sources]
-    async with cancelled_on_exit(*tasks):
-        if tasks:
-            await asyncio.sleep(0)  # the sources subscribe before the first look at the state
-        yield
+    return [asyncio.create_task(follow(source), name=f"events for {name}") for source in sources]
 
 
 async def _woken(woken: asyncio.Event, due: float) -> None:

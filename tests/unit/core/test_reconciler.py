@@ -119,3 +119,18 @@ async def test_the_clock_can_run_fast():
     clock.current().set_speed(1e6)
     await clock.sleep(3600)
     assert clock.now() - before >= 3600
+
+
+async def test_the_condition_still_holds_when_until_returns():
+    signal, free = Signal(), []
+
+    async def take():
+        await until(lambda: free, on=[signal.watch])
+        return free.pop()
+
+    takers = asyncio.gather(take(), take())
+    for each in (1, 2):
+        await settle()
+        free.append(each)
+        signal.notify()
+    assert sorted(await takers) == [1, 2]

@@ -200,8 +200,7 @@ async def _wait_for_other_joins(store: Store, node: str, deadline: float) -> Non
     """Wait until no other node is joining, or until the clock reaches ``deadline``."""
     on = [store.on_files("corosync.conf", "nodes/")]
     with contextlib.suppress(TimeoutError):
-        while _joining_nodes(store, node):  # another request may go first while the wait ends
-            await until(lambda: not _joining_nodes(store, node), on=on, within_s=deadline - clock.now())
+        await until(lambda: not _joining_nodes(store, node), on=on, within_s=deadline - clock.now())
 
 
 def _no_quorum_reason(store: Store, node: str) -> str:
