@@ -13,6 +13,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
+from kvorum.store.protocol import Left
 from kvorum.store.published_values import RENEWAL, PublishedValues, renewal
 
 
@@ -125,3 +126,19 @@ async def test_a_renewal_revives_a_value_unless_a_change_was_missed() -> None:
     assert not values.current()
     values.add("n2", RENEWAL, renewal({"a": (b"old", 5), "b": (b"new", 5)}), 5)
     assert list(values.current()) == [("n2", "a")]
+
+
+async def test_kept_values_are_repeated_after_a_change_of_the_membership(tmp_path: Path) -> None:
+    """A node drops the values of a name that its corosync.conf does not have yet, as during a renaming."""
+    paths = Paths.under(tmp_path)
+    async with (
+        running_store(paths, node="n1", fuse=False, corosync=False) as host,
+        StoreClient(paths.store_socket) as client,
+    ):
+        await client.transact([])
+        client.keep_published("k", b"1")
+        await skip(1)
+        host.feed(Left("for a test"))
+        host.values.forget_others([])
+        await skip(11)
+        assert host.values.of("k")

@@ -37,6 +37,10 @@ class KeptValues:
         for key in [key for key, each in self._publishers.items() if each is publisher]:
             self.drop(key)
 
+    def repeat_soon(self) -> None:
+        """Send the whole values with the next renewal, because a node may have dropped them."""
+        self._repeated_at -= REPEAT_S
+
     async def _renew(self) -> float | None:
         if not self._values:
             return None

@@ -137,6 +137,7 @@ class Server:
         """
         if self._membership.update(self._driver.status):
             self._driver.values.forget_others(self._membership.current.nodes)
+            self._kept.repeat_soon()
             self._broadcast(stream.Members(self._membership.current))
             for member in self._membership.current.members:
                 if member.name == self._driver.node:
