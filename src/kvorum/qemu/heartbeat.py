@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from kvorum.core.guest_errors import QmpError, QmpLate
-from kvorum.core.reconciler import Reconciler
+from kvorum.core.reconciler import Reconciler, running
 from kvorum.qemu.qmp import DEADLINE_S, Monitor
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class NoMonitor(Monitor):
 
 
 async def run_heartbeat(guest: RunningGuest, address: str) -> None:
-    """Keep ``guest.responsive`` up to date until cancelled. ``address`` is the QMP socket's path."""
+    """Keep ``guest.responsive`` up to date until the process ends. ``address`` is the QMP socket's path."""
 
     async def ask() -> float | None:
         if guest.process.ended.is_set():
@@ -81,4 +81,5 @@ async def run_heartbeat(guest: RunningGuest, address: str) -> None:
             guest.on_change()
         return None
 
-    await Reconciler(f"heartbeat of VM {guest.vmid}", ask, every_s=ASK_EVERY_S).run()
+    async with running(Reconciler(f"heartbeat of VM {guest.vmid}", ask, every_s=ASK_EVERY_S)):
+        await guest.process.ended.wait()
