@@ -82,7 +82,7 @@ async def test_a_guest_leaves_sync_at_the_reserve_and_its_writes_stay(world: Wor
     await cluster.write(100, 7)
     cluster.patch.setattr(cluster["n2"].service(Storages).space, "_status", nearly_full)
     cluster.patch.setattr(StorageVolumes, "snapshot", no_space)
-    cluster["n2"].service(Receiver).sessions.has_begun.set()
+    cluster["n2"].service(Receiver).sessions.has_begun.notify()
     await until(lambda: not world.session and cluster.runs_on(100))
     with pytest.raises(TaskFailed, match="the storage is full"):
         await cluster.run_replication(100)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from three_nodes import Task, ThreeNodes, until
 
-from kvorum.backup.vzdump.hold import Record
+from kvorum.backup.vzdump.hold import Holds, Record
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
@@ -189,6 +189,7 @@ async def test_a_reboot_does_not_undo_a_stop(
 async def test_the_recovery_of_a_backup_leaves_the_start_to_ha(
     three_nodes: ThreeNodes, is_managed: bool
 ) -> None:
+    three_nodes["n1"].service(Holds)  # activates backups, as the one that wrote the record would have
     await three_nodes.create(100)
     if is_managed:
         await three_nodes.manage(100, "stopped")
