@@ -110,6 +110,7 @@ lint: build/venv ui/node_modules/.stamp
 	$(BIN)/mypy
 	MYPYPATH=tests/shared $(BIN)/mypy --follow-imports=silent $(MACHINE_SCRIPTS)
 	$(BIN)/lint-imports
+	$(BIN)/python packaging/check_loops.py
 	$(NPM) run check
 
 # `make test` comes first, so that it has only what it installs itself.

@@ -133,7 +133,7 @@ class Lrm:
         """Work until cancelled."""
         watching = [asyncio.create_task(self._watch(prefix)) for prefix in ("ha", NEXT_KEY)]
         try:
-            while True:
+            while True:  # own loop: the lease depends on nothing else
                 self._changed.clear()
                 if self._needs_heartbeats():
                     await self._tick()

@@ -66,7 +66,7 @@ class Measurements:
             watchdog.set_timeout(timeout)
             watchdog.feed()
             fed_at = time.monotonic()
-            while (elapsed := time.monotonic() - fed_at) < PATIENCE * watchdog.timeout:
+            while (elapsed := time.monotonic() - fed_at) < PATIENCE * watchdog.timeout:  # own loop: real time
                 progress = results | {watchdog.identity: Measurement(watchdog.timeout, round(elapsed, 2))}
                 saving = asyncio.ensure_future(asyncio.to_thread(self._save, progress))
                 await asyncio.shield(saving)

@@ -81,7 +81,7 @@ async def relieve(monitor: Monitor, path: Path) -> None:
     exempt, file = set[int](), _FILE + path.name
     with contextlib.suppress(QmpError, OSError, ValueError):
         async with monitor.listen("BLOCK_WRITE_THRESHOLD") as events:
-            while True:
+            while True:  # own loop: reads QEMU's events
                 with contextlib.suppress(QmpLate):
                     used_bytes = await _catch_up(monitor, path, exempt)
                     threshold = {"node-name": file, "write-threshold": used_bytes}

@@ -257,7 +257,7 @@ class CorosyncGroup:
 
     async def _sender(self, cpg: Cpg, on_lost: Callable[[CorosyncError], None]) -> None:
         try:
-            while True:
+            while True:  # own loop: sends a queue
                 await self._queue_filled.wait()
                 self._queue_filled.clear()
                 while self._queue:

@@ -317,7 +317,7 @@ class StoreClient(Store):
             writer.write(messages.frame(messages.Hello(self._mark)))
             writer.write(b"".join(map(messages.frame, self._kept.values())))
             self._writer = writer
-            while True:
+            while True:  # own loop: reads a socket
                 self._on_message(messages.read_server_message(await messages.read_frame(reader)))
         finally:
             writer.close()

@@ -272,7 +272,7 @@ class Server:
         client = _Client(writer, _is_trusted(writer))
         self._clients.add(client)
         try:
-            while True:
+            while True:  # own loop: reads a socket
                 self._on_message(client, stream.read_client_message(await stream.read_frame(reader)))
         except (asyncio.IncompleteReadError, ConnectionError):
             pass

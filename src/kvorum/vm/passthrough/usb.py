@@ -90,7 +90,7 @@ def open_locked(sysfs: Sysfs, port: str) -> int:
 async def watch(events: socket.socket, notify: Callable[[], None]) -> None:
     """Call ``notify`` whenever a USB device comes or goes. ``events`` is from ``Sysfs.open_events``."""
     loop = asyncio.get_running_loop()
-    while True:
+    while True:  # own loop: reads a socket
         try:
             fields = set((await loop.sock_recv(events, _EVENT_BYTES)).split(b"\0"))
         except OSError as error:
