@@ -36,7 +36,7 @@ OUTSIDE = (
 METHODS = [
     method
     for method in all_methods()
-    if method.handler.__module__.startswith("kvorum.guests") and method.handler.__module__ not in OUTSIDE
+    if method.handler.__module__.startswith("kvorum.operations") and method.handler.__module__ not in OUTSIDE
 ]
 
 

@@ -94,7 +94,7 @@ BEGIN_TASKS = {
     f"{method.verb} {method.path}": method
     for method in all_methods()
     if method.task
-    and method.handler.__module__.startswith(("kvorum.operations.methods", "kvorum.vm"))
+    and method.handler.__module__.startswith(("kvorum.operations.methods", "kvorum.operations.vm"))
     and not any(word in method.path for word in MANY)
 }
 
