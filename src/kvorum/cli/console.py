@@ -169,7 +169,7 @@ async def _read(descriptor: int) -> bytes:
     try:
         loop.add_reader(descriptor, ready.set)
     except PermissionError:  # epoll refuses files and /dev/null, which are always ready
-        await asyncio.sleep(0)
+        await asyncio.sleep(0)  # noqa: TID251
     else:
         try:
             await ready.wait()

@@ -88,4 +88,4 @@ async def sleep(seconds: float) -> None:
 
 async def pass_turn() -> None:
     """Let other tasks run in the middle of a long computation. This needs no timer."""
-    await asyncio.sleep(0)
+    await asyncio.sleep(0)  # noqa: TID251

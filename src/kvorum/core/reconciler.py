@@ -195,7 +195,7 @@ def _followers(name: str, sources: Iterable[Source], woken: asyncio.Event) -> li
 
 async def _woken(woken: asyncio.Event, due: float) -> None:
     if woken.is_set():
-        await asyncio.sleep(0)  # a step that wakes itself must not starve the event loop
+        await clock.pass_turn()  # a step that wakes itself must not starve the event loop
     elif due == math.inf:
         await woken.wait()
     else:

@@ -16,7 +16,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from typing import NoReturn
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
@@ -124,18 +126,22 @@ class Components:
         """Follow the triggers of some components, and run the active ones, while the context is open."""
         store, waiting = self._store, list(names)
 
-        async def start() -> None:
-            for name in filter(self.is_needed, tuple(waiting)):
-                waiting.remove(name)
-                await parts.enter_async_context(self.active[name])
+        async def start(name: str) -> None:
+            waiting.remove(name)
+            await parts.enter_async_context(self.active[name])
 
         async def follow() -> None:
-            await start()
+            for name in filter(self.is_needed, tuple(waiting)):
+                try:
+                    await start(name)
+                except Exception as error:  # a part can start only once
+                    self._base.services.checks.add(f"start-{name.replace('_', '-')}", partial(_fail, error))
             if not waiting:
                 task.cancel()
 
         async with AsyncExitStack() as parts:
-            await start()
+            for name in filter(self.is_needed, names):
+                await start(name)
             files = store.on_files("storage.cfg", *(path for name in waiting for path in self._files(name)))
             keys = (store.on_published(key) for name in waiting for key in self._declared[name].published)
             sources = [self._activated.watch, store.watch_membership, files, *keys]
@@ -168,6 +174,10 @@ async def together(*parts: Part) -> AsyncIterator[None]:
         for part in parts:
             await stack.enter_async_context(part)
         yield
+
+
+async def _fail(error: Exception) -> NoReturn:
+    raise KvorumError("this feature could not start; run 'systemctl restart pvedaemon'") from error
 
 
 def _has_content(path: Path) -> bool:

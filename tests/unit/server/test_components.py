@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
-from unittest.mock import DEFAULT, Mock
+from unittest.mock import DEFAULT, MagicMock, Mock
 
 import pytest
 from built import daemon_in
@@ -108,6 +108,17 @@ async def test_a_firewall_that_is_enabled_by_its_first_file_needs_no_confirmatio
         await store.write(model.CLUSTER_FILE, "[OPTIONS]\nenable: 1\n")
         await until(lambda: store.read(stored.CONSENT_FILE), on=[store.watch], within_s=60)
         assert stored.is_armed(store)
+
+
+async def test_a_late_component_that_cannot_start_is_a_problem(tmp_path: Path) -> None:
+    daemon = daemon_in(tmp_path, store := MemoryStore("n1"), lazy=True)
+    async with daemon.parts["firewall"]:
+        daemon.services.get(Components).active["firewall"] = part = MagicMock()
+        part.__aenter__.side_effect = OSError("too many open files")
+        await store.write(model.CLUSTER_FILE, "")
+        await settle()
+    with pytest.raises(KvorumError, match="restart pvedaemon"):
+        await daemon.services.checks.all()[-1].find()
 
 
 async def test_a_late_component_finishes_its_operations(tmp_path: Path) -> None:

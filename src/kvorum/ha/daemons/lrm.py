@@ -137,7 +137,7 @@ class Lrm:
                 self._changed.clear()
                 if self._needs_heartbeats():
                     await self._tick()
-                    await asyncio.sleep(FAST.interval if self._fast else self._timing.interval)
+                    await asyncio.sleep(FAST.interval if self._fast else self._timing.interval)  # noqa: TID251
                 else:
                     self._go_idle()
                     with contextlib.suppress(TimeoutError):

@@ -71,7 +71,7 @@ class Measurements:
                 saving = asyncio.ensure_future(asyncio.to_thread(self._save, progress))
                 await asyncio.shield(saving)
                 check()
-                await asyncio.sleep(STEP_S)
+                await asyncio.sleep(STEP_S)  # noqa: TID251
             results[watchdog.identity] = Measurement(watchdog.timeout, round(elapsed, 2), failed=True)
         finally:
             watchdog.close()
