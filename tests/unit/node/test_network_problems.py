@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
@@ -76,9 +77,8 @@ def test_dhcp_that_will_fail_at_the_next_boot_names_the_package() -> None:
 
 
 def test_a_message_from_the_cards_driver_does_not_hide_the_cards_vlans() -> None:
-    def message(*vlans: tuple[int, int]) -> Mock:
-        attributes = [{"vid": vid, "flags": flags} for vid, flags in vlans]
-        return Mock(get_attr=lambda name: Mock(get_attrs=lambda name: attributes))
+    def message(*vlans: tuple[int, int]) -> bytes:
+        return b"".join(struct.pack("=4H", 8, 2, flags, vid) for vid, flags in vlans)
 
     card = _with_vlans(_with_vlans(PORT, message((1, 0x6), (2, 0x8), (4094, 0x10))), message())
     assert (card.untagged, card.tagged) == (1, ((2, 4094),))

@@ -149,7 +149,7 @@ async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterat
     daemon = Daemon()
     conditions = Conditions(daemon.store, daemon.notify, clock=lambda: daemon.now)
     monkeypatch.setattr(build, "Conditions", lambda store, notify: conditions)
-    async with daemon_in(tmp_path, daemon.store).parts["notifications"]:
+    async with daemon_in(tmp_path, daemon.store, lazy=True).parts["notifications"]:
         daemon.services.add(Conditions, conditions)
         yield daemon
 

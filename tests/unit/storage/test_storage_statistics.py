@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.core import clock
 from kvorum.core.paths import Paths
 from kvorum.storage import StorageRecord, Storages, StorageStatus, read_records, service, storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -66,13 +67,15 @@ async def test_a_change_of_storage_cfg_is_published_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, published = MemoryStore(), asyncio.Queue[list[str]]()
-    publish = store.publish
+    publish = store.keep_published
 
-    async def note(key: str, value: bytes, ttl: float = 30.0) -> None:
-        await publish(key, value, ttl)
-        published.put_nowait([record.storage for record in read_records(store)[store.node]])
+    def note(key: str, value: bytes | None, ttl: float = 30.0) -> None:
+        publish(key, value, ttl)
+        if key == KEY:
+            published.put_nowait([record.storage for record in read_records(store)[store.node]])
 
-    monkeypatch.setattr(store, "publish", note)
+    monkeypatch.setattr(store, "keep_published", note)
+    clock.current().set_speed(1e-6)  # no tick comes
     async with asyncio.timeout(4), service.running(Storages(store, Paths.under(tmp_path), ()), store):
         assert await published.get() == ["local"]
         await store.write("storage.cfg", config(tmp_path))

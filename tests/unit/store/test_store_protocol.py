@@ -356,7 +356,7 @@ def test_a_file_that_is_replaced_keeps_its_place() -> None:
     tree.apply([Write(path, b"newer")], [], 2, 2.0)
     assert tree.names("nodes/n1/lxc") == ("7.conf",) and tree.guests() == {"7": path}
     assert tree.total_bytes == 7
-    with pytest.raises(Conflict, match="VM 7 already exists"):
+    with pytest.raises(Conflict, match="CT 7 already exists"):
         tree.apply([Write("nodes/n2/lxc/7.conf", b"")], [], 3, 3.0)
     tree.apply([Delete(path)], [], 3, 3.0)
     assert tree.names("nodes/n1/lxc") == () and tree.guests() == {} and tree.total_bytes == 2

@@ -9,7 +9,6 @@ from kvorum.access import AccessAuthority
 from kvorum.core.error_codes import Cause, CodedText, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, PermissionDenied
 from kvorum.interface import Context, Identity, NoParameters, Page, Services, TaskLog, Work
-from kvorum.store import cluster_log
 from kvorum.store.cluster_log import ClusterLog
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner, methods
@@ -96,7 +95,7 @@ async def test_the_common_entries_of_the_cluster_log_have_codes() -> None:
     log = ClusterLog(store, "pvedaemon")
     for text in ("other", CodedText("HA: n2 is off", fenced), "end task UPID:n1:x: no space left"):
         log.note("root@pam", text)
-    await store.publish(cluster_log.KEY, log._encode_entries())
+    await log.publisher.step()
     ctx = Context(store, Services(), Identity("root@pam"), AccessAuthority(store))
     ended = {"code": "task-ended", "values": {"upid": "UPID:n1:x:", "status": "no space left"}}
     entries = await methods.cluster_log(ctx, methods.LogParameters())
