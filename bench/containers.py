@@ -22,14 +22,18 @@ from __future__ import annotations
 import argparse
 import json
 import shutil
+import sys
 from pathlib import Path
 
 import containers_protected
 from figures import median, ratio, show
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
+
+from lab_tools.vm import PYTHON
+
 from kvorum.lab import Lab, templates
 from kvorum.lab.demo import DemoCluster
-from kvorum.lab.vm import PYTHON
 
 SCRIPT = Path(__file__).with_name("containers_node") / "measure.py"
 TIMEOUT_S = 3600.0

@@ -16,6 +16,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import os
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -23,12 +24,15 @@ from pathlib import Path
 
 from figures import show
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
+
+from lab_tools.vm import Vm, image_of
+from lab_tools.vm_image import VmImage
+
 from kvorum.lab.cache import cache_dir
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.guest.packages import Apt
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import Vm, image_of
-from kvorum.lab.vm_image import VmImage
 
 MIB, DISK_BYTES = 1 << 20, 500 << 30
 LIMIT_S = 900.0

@@ -20,11 +20,14 @@ from pathlib import Path
 
 from figures import median, ratio, show
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
+
+from lab_tools.vm import Vm, image_of
+
 from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import Vm, image_of
 
 SCRIPTS = Path(__file__).with_name("firewall_node")
 FILES = """

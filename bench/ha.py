@@ -35,6 +35,10 @@ from pathlib import Path
 import ha_replicas
 from figures import median, show
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
+
+from lab_tools.quorum_device import add_quorum_device
+
 from kvorum.core.errors import KvorumError
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.sentences import sentence
@@ -42,7 +46,6 @@ from kvorum.ha.model import Event
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster, Demonstration, prepare
 from kvorum.lab.demo_watch import EchoWatch
-from kvorum.lab.quorum_device import add_quorum_device
 
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 DEADLINE_S = 120

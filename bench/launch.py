@@ -16,12 +16,17 @@ import hashlib
 import json
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 from figures import median, ratio, show
 
-from kvorum.lab import Lab, cloud_image
-from kvorum.lab.vm import PYTHON
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
+
+from lab_tools import cloud_image
+from lab_tools.vm import PYTHON
+
+from kvorum.lab import Lab
 
 TIMEOUT_S = 3600.0
 ON_NODE = """

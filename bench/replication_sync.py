@@ -41,6 +41,7 @@ import node_qemu
 from guests_world import qemu_facts
 from lab_cluster import Cluster
 from lab_sync import Pair, settings
+from lab_tools.quorum_device import add_quorum_device
 from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.blocks.nbd import NbdClient
@@ -48,7 +49,6 @@ from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu import nbd_server, secret
 from kvorum.qemu import sync_nodes as nodes

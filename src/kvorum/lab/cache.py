@@ -13,11 +13,14 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 DEFAULT = Path("/var/cache/kvorum/lab")
+MAX_CACHED = 2
+"""The number of disks of each kind that stay in the cache."""
 
 _held: dict[Path, int] = {}
 """The folders that this process protects from removal, each with the descriptor that holds its lock."""
@@ -26,6 +29,37 @@ _held: dict[Path, int] = {}
 def cache_dir() -> Path:
     """Returns the cache's directory: ``KVORUM_LAB_CACHE`` if it is set, else ``DEFAULT``."""
     return Path(os.environ.get("KVORUM_LAB_CACHE") or DEFAULT)
+
+
+def cached_folder(kind: str, key: str, make: Callable[[Path], None], log: Callable[[str], None]) -> Path:
+    """Returns the cache folder for ``kind`` and ``key``. If it is missing, ``make`` is called to fill it.
+
+    The folder is locked against removal until this process ends.
+    """
+    images = cache_dir() / "images"
+    folder = images / f"{kind}-{key}"
+    if hold(folder):
+        return folder
+    with exclusive_lock(images, log):
+        fill(kind, folder, make)
+    return folder
+
+
+def fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
+    """If ``folder`` is missing, build it with ``make``. Lock the folder against removal.
+
+    Old folders of the same kind are removed. Call this only inside an ``exclusive_lock`` block.
+    """
+    images = folder.parent
+    if not folder.is_dir():
+        with tempfile.TemporaryDirectory(prefix=".building-", dir=images) as scratch:
+            staging = Path(scratch) / "made"
+            staging.mkdir()
+            make(staging)
+            staging.rename(folder)
+    hold(folder)
+    for old in sorted(images.glob(f"{kind}-*"), key=lambda path: path.stat().st_mtime)[:-MAX_CACHED]:
+        remove(old)
 
 
 def hold(folder: Path) -> bool:

@@ -9,10 +9,9 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir
+from kvorum.lab.cache import cache_dir, cached_folder
 from kvorum.lab.guest.packages import run
 from kvorum.lab.rootfs import RootError, cached_root
-from kvorum.lab.vm_image import cached_folder
 
 DEBIAN = "debian-13-lab_1_amd64.tar.zst"
 BUSYBOX = "busybox-1-lab_1_amd64.tar.gz"

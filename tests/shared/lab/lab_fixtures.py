@@ -24,13 +24,13 @@ from typing import Any
 import pytest
 import urllib3
 from lab_cluster import Cluster, GuestFactory, form, roots_of
+from lab_tools.vm import PROGRAM, Vm, image_of
+from lab_tools.vm_image import VmImage
 from store_face import MountedStore, mounted_store
 
 from kvorum.core.errors import KvorumError
 from kvorum.lab import Lab, LabError, needs
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PROGRAM, Vm, image_of
-from kvorum.lab.vm_image import VmImage
 
 _REPAIR = pytest.StashKey[Callable[[], None]]()
 """Makes the shared lab healthy again. It is set while that lab is up."""

@@ -1,4 +1,4 @@
-# Shell functions that turn a test machine (``kvorum.lab.vm``) into a NAS and its clients.
+# Shell functions that turn a test machine (``lab_tools.vm``) into a NAS and its clients.
 #
 # The NAS runs the kernel's NFS server and Samba. Each client has its own network, host name and lock daemons,
 # so the servers see separate machines. What a client mounts below /mnt is visible to the whole test machine,

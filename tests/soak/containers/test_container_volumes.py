@@ -9,7 +9,7 @@ import pytest
 from lab_cluster import SCRIPTS
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(1800)
 WALK = SCRIPTS / "container_volumes_walk.py"

@@ -14,9 +14,9 @@ import pytest
 from lab_cluster import Cluster, address
 from lab_containers import GATEWAY, NODE, Container, created, offered, reserved
 from lab_http import session
+from lab_tools.vm import PYTHON
 
 from kvorum.lab import templates
-from kvorum.lab.vm import PYTHON
 
 pytestmark = pytest.mark.timeout(600)
 REAL = sorted((Path(__file__).parents[4] / "shared/files/lxc").glob("*.conf"))

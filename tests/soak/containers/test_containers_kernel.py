@@ -6,9 +6,9 @@ import base64
 import json
 
 import pytest
+from lab_tools.vm import Vm
 
 from kvorum.lab import templates
-from kvorum.lab.vm import Vm
 
 CONFIG = """\
 rootfs: local:100/vm-100-disk-0.raw

@@ -17,11 +17,11 @@ from lab_power import (
     wait_until_off,
     wait_until_protected,
 )
+from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from lab_cluster import roots_of
+from lab_tools.vm import Vm, image_of
 
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import Vm, image_of
 
 pytestmark = pytest.mark.timeout(1200)
 VHOST_CONF = Path(__file__).parents[3] / "packaging/kvorum-vhost.conf"

@@ -14,6 +14,8 @@ import guests_world
 import psutil
 import pytest
 from lab_cluster import SCRIPTS, roots_of
+from lab_tools.vm import PYTHON, Vm, image_of
+from lab_tools.vm_image import VmImage
 from soak.lvm.test_lvm import copy_test_helpers
 
 from kvorum.core.guest_errors import GuestError
@@ -21,8 +23,6 @@ from kvorum.guests.vm_config.passthrough import Virtiofs
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.guest.packages import Apt
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PYTHON, Vm, image_of
-from kvorum.lab.vm_image import VmImage
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.qemu.process import Process
 from kvorum.store.memory import MemoryStore

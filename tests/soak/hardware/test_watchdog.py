@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(600)
 OPEN = """

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 from lab_cluster import roots_of
+from lab_tools.vm import PYTHON, Vm, image_of
 
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PYTHON, Vm, image_of
 
 pytestmark = pytest.mark.timeout(1200)
 OPTIONS = (

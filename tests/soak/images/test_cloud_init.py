@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import asyncssh
 import pytest
 from lab_cluster import SHARED
+from lab_tools.cloud_image import KERNEL_ARGUMENTS, build
 
 from kvorum.lab import plan
-from kvorum.lab.cloud_image import KERNEL_ARGUMENTS, build
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

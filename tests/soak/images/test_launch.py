@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from image_servers import new_signer
+from lab_tools.cloud_image import KERNEL_ARGUMENTS, build
 from soak.images.test_cloud_init import open_network
-
-from kvorum.lab.cloud_image import KERNEL_ARGUMENTS, build
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster

@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 from lab_cluster import SHARED
+from lab_tools import udev_guest
 from soak.images.test_cloud_init import open_network
-
-from kvorum.lab import udev_guest
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 from lab_cluster import SCRIPTS
-
-from kvorum.lab.vm import PYTHON, Vm
+from lab_tools.vm import PYTHON, Vm
 
 pytestmark = pytest.mark.timeout(1800)
 WALK = SCRIPTS / "lvm_walk.py"

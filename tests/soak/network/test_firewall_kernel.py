@@ -10,8 +10,7 @@ import sys
 import pytest
 from depth import SOAK
 from lab_cluster import SCRIPTS
-
-from kvorum.lab.vm import Vm
+from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(3000)
 SCRIPT = SCRIPTS / "firewall_packets.py"

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(600)
 ALL = range(1, 4095)

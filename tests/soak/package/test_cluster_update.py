@@ -22,13 +22,13 @@ from counting_guest import SLOTS, Report, dump_command, parse_dump, write_image
 from dummy_packages import Package, Repository, source_line
 from lab_cluster import SHARED, Cluster
 from lab_power import DAEMONS, resets
+from lab_tools.quorum_device import add_quorum_device
 from upgrade_world import checkout
 
 from kvorum import __version__
 from kvorum.lab import Lab, LabError
 from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 
 pytestmark = pytest.mark.timeout(2400)
 NEWER = f"{__version__}.1"

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 from lab_cluster import Cluster
+from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 
 pytestmark = pytest.mark.timeout(1200)
 WRITABLE = "touch /etc/pve/probe"

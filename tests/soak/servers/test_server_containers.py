@@ -7,10 +7,10 @@ import shutil
 
 import pytest
 from lab_servers import Server, add_thin_pools, form_cluster
+from lab_tools.vm import PYTHON
 
 from kvorum.lab.commands import find_deb
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PYTHON
 
 pytestmark = pytest.mark.timeout(10800)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(600)
 NFS_SERVER = """

@@ -9,8 +9,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from lab_cluster import SCRIPTS
-
-from kvorum.lab.vm import PYTHON, Vm
+from lab_tools.vm import PYTHON, Vm
 
 pytestmark = pytest.mark.timeout(3600)
 FILES = (

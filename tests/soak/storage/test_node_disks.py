@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from lab_cluster import SCRIPTS, roots_of
+from lab_tools.vm import Vm, image_of
 
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import Vm, image_of
 
 STEPS = ["directory", "partitions", "lvm", "thick", "zfs", "crashes"]
 

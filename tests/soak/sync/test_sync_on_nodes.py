@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import Cluster
 from lab_sync import DEADLINE_S, Pair, settings
+from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.lab import Lab, LabError
 from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 
 if TYPE_CHECKING:
     from lab_cluster import GuestFactory

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(4 * 3600)
 RULES = Path(__file__).parents[3] / "packaging/kvorum-guest-disks.rules"

@@ -9,7 +9,7 @@ import pytest
 from lab_cluster import SCRIPTS
 
 if TYPE_CHECKING:
-    from kvorum.lab.vm import Vm
+    from lab_tools.vm import Vm
 
 pytestmark = pytest.mark.timeout(4 * 3600)
 WALK = SCRIPTS / "storage_walk.py"

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 from lab_cluster import SCRIPTS
+from lab_tools.vm import PYTHON, Vm
 from soak.lvm.test_lvm import copy_test_helpers, prepare
-
-from kvorum.lab.vm import PYTHON, Vm
 
 pytestmark = pytest.mark.timeout(4 * 3600)
 WALK = SCRIPTS / "snapshots_walk.py"

@@ -6,8 +6,7 @@ import fcntl
 from pathlib import Path
 
 import pytest
-
-from kvorum.lab import vm, vm_image
+from lab_tools import vm, vm_image
 
 
 def test_the_shared_apt_is_locked_before_its_sources_are_written(

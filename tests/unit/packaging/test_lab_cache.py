@@ -10,8 +10,9 @@ import threading
 from pathlib import Path
 
 import pytest
+from lab_tools import cloud_image
 
-from kvorum.lab import cache, cloud_image, rootfs
+from kvorum.lab import cache, rootfs
 
 HOLDER = """
 import sys

@@ -14,11 +14,11 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir
+from kvorum.lab.cache import cache_dir, cached_folder
 from kvorum.lab.guest import initramfs
 from kvorum.lab.guest.packages import Apt
 from kvorum.lab.image import SUITE
-from kvorum.lab.vm_image import FULL_KERNEL, Log, cached_folder
+from lab_tools.vm_image import FULL_KERNEL, Log
 
 KERNEL_ARGUMENTS = "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on"
 ADDRESS = "198.19.77.8"

@@ -25,10 +25,10 @@ from typing import IO, Any, Self
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import AgentAbsent, GuestError
-from kvorum.lab import vm_image
 from kvorum.lab.cache import cache_dir, exclusive_lock
-from kvorum.lab.vm_image import VmImage
 from kvorum.vm.machine.agent import DEADLINE_S, AgentChannel
+from lab_tools import vm_image
+from lab_tools.vm_image import VmImage
 
 PROGRAM = "qemu-system-x86_64"
 PYTHON = "/usr/lib/kvorum/bin/python"

@@ -18,14 +18,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab import vm_zfs
-from kvorum.lab.cache import cache_dir, exclusive_lock, hold, remove
+from kvorum.lab.cache import cache_dir, cached_folder, fill
 from kvorum.lab.guest import initramfs
 from kvorum.lab.guest.packages import Apt, run
 from kvorum.lab.rootfs import write_disk
+from lab_tools import vm_zfs
 
-MAX_CACHED = 2
-"""The number of disks of each kind that stay in the cache."""
 KERNEL = "linux-image-cloud-amd64"
 FULL_KERNEL = "linux-image-amd64"
 """Debian's kernel for real servers. It has the drivers of chipsets, and is three times as large."""
@@ -96,37 +94,6 @@ def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False, full: 
     return VmImage(disk / "disk.raw", kernel / "disk.raw", kernel / "vmlinuz", kernel / "initrd")
 
 
-def cached_folder(kind: str, key: str, make: Callable[[Path], None], log: Log) -> Path:
-    """Returns the cache folder for ``kind`` and ``key``. If it is missing, ``make`` is called to fill it.
-
-    The folder is locked against removal until this process ends.
-    """
-    images = cache_dir() / "images"
-    folder = images / f"{kind}-{key}"
-    if hold(folder):
-        return folder
-    with exclusive_lock(images, log):
-        _fill(kind, folder, make)
-    return folder
-
-
-def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
-    """If ``folder`` is missing, build it with ``make``. Lock the folder against removal.
-
-    Old folders of the same kind are removed. Call this only inside an ``exclusive_lock`` block.
-    """
-    images = folder.parent
-    if not folder.is_dir():
-        with tempfile.TemporaryDirectory(prefix=".building-", dir=images) as scratch:
-            staging = Path(scratch) / "made"
-            staging.mkdir()
-            make(staging)
-            staging.rename(folder)
-    hold(folder)
-    for old in sorted(images.glob(f"{kind}-*"), key=lambda path: path.stat().st_mtime)[:-MAX_CACHED]:
-        remove(old)
-
-
 def _make_kernel(apt: Apt, packages: Sequence[str], folder: Path, log: Log, *, zfs: bool) -> None:
     """Write the kernel, the initramfs and the disk with the modules into ``folder``."""
     log("fetching a kernel from the Debian archive")
@@ -160,7 +127,7 @@ def _add_zfs(apt: Apt, root: Path, modules_tree: Path, log: Log) -> None:
     modules_dir = cache_dir() / "images" / f"vm-zfs-modules-{versions}"
     if not modules_dir.is_dir():
         log("building ZFS's kernel modules, which takes ten minutes of processor time")
-    _fill("vm-zfs-modules", modules_dir, lambda folder: vm_zfs.make_modules(apt, folder))
+    fill("vm-zfs-modules", modules_dir, lambda folder: vm_zfs.make_modules(apt, folder))
     (modules_tree / "extra").mkdir()
     for name in vm_zfs.MODULES:
         shutil.copyfile(modules_dir / f"{name}.ko", modules_tree / "extra" / f"{name}.ko")

@@ -1,0 +1,1 @@
+"""The parts of the lab that only tests and benches use."""
