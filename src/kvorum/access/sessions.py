@@ -11,10 +11,9 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-import msgspec
-
 from kvorum.access.signing import CLOCK_TOLERANCE_S, Clock, wall_clock
 from kvorum.access.tickets import TICKET_LIFETIME_S
+from kvorum.core import lenient
 from kvorum.store import (
     Edit,
     File,
@@ -27,10 +26,7 @@ FILE = "sessions.json"
 
 def read(file: File | None) -> Mapping[str, int]:
     """Returns the Unix time at which each user's sessions were ended. An invalid file counts as empty."""
-    try:
-        return msgspec.json.decode(file.data, type=dict[str, int]) if file is not None else {}
-    except msgspec.MsgspecError:
-        return {}
+    return {} if file is None else lenient.from_json(file.data, dict[str, int]) or {}
 
 
 async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_clock) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from kvorum.container import inside
 from kvorum.container.lxc import cards, compiler, host, limits, staging
 from kvorum.container.lxc import log as lxc_log
-from kvorum.container.lxc.files import Files, read
+from kvorum.container.lxc.files import Files
 from kvorum.container.lxc.unit import Unit, run
 from kvorum.container.lxc.usage import Meter
 from kvorum.container.volumes import ContainerVolumes, Mounted
@@ -20,6 +20,7 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import Reconciler, running
+from kvorum.core.small_files import text_in
 from kvorum.core.waiting import until_first
 from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.guests.running import LogLine, Running
@@ -117,17 +118,19 @@ class RunningContainer(Running):
     @property
     def lxc_log(self) -> str:
         """LXC's log of the current boot."""
-        return read(self._files.log)
+        return text_in(self._files.log)
 
     def attach(self) -> None:
         """Take over from an earlier daemon. ``until_ended`` deals with a container that has ended since."""
         files = self._files
-        if (pid := read(files.init_pid).strip()).isdecimal():
+        if (pid := text_in(files.init_pid).strip()).isdecimal():
             self._monitor = self._unit.monitor()
             self.pid = int(pid) if self._monitor else 0
             self.running_since = files.init_pid.stat().st_mtime
-            self.processors = limits.parse_processors(read(self._unit.payload.path / limits.FILES["cores"]))
-            self._is_paused = read(self._unit.payload.path / "cgroup.freeze").strip() == "1"
+            self.processors = limits.parse_processors(
+                text_in(self._unit.payload.path / limits.FILES["cores"])
+            )
+            self._is_paused = text_in(self._unit.payload.path / "cgroup.freeze").strip() == "1"
         elif pid in (_REBOOTING, _REMOUNTING):
             self._needs_remount = pid == _REMOUNTING
             files.reboot.touch()

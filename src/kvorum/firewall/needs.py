@@ -20,6 +20,7 @@ from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.resolver import Resolver
+from kvorum.core.small_files import text_in
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.firewall.chains import Needs, ports
 from kvorum.firewall.model import TCP, UDP, Service, Span
@@ -141,17 +142,10 @@ class Host:
     @classmethod
     def read(cls, corosync_folder: Path) -> Host:
         """Ask the system. This call blocks."""
-        servers = [server for path in _RESOLVERS for server in Resolver.parse(_text(path)).servers]
-        first, last = map(int, _text(_PORT_RANGE).split() or Needs().transfer_ports)
-        corosync_text = _text(corosync_folder / "corosync.conf")
+        servers = [server for path in _RESOLVERS for server in Resolver.parse(text_in(path)).servers]
+        first, last = map(int, text_in(_PORT_RANGE).split() or Needs().transfer_ports)
+        corosync_text = text_in(corosync_folder / "corosync.conf")
         return cls(tuple(_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace")
-    except OSError:
-        return ""
 
 
 def _interfaces() -> Iterator[Interface]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kvorum.core import plain_text
+from kvorum.core import lenient, plain_text
 from kvorum.store import File
 
 FILE = "firewall/trial.json"
@@ -68,10 +68,7 @@ class Trial(msgspec.Struct, frozen=True):
 
 def decode(file: File | None) -> Trial | None:
     """Returns the trial in ``FILE``, or ``None`` if the file is missing or damaged."""
-    try:
-        return msgspec.json.decode(file.data, type=Trial) if file is not None else None
-    except (msgspec.MsgspecError, UnicodeError):
-        return None
+    return None if file is None else lenient.from_json(file.data, Trial)
 
 
 def extended(trial: Trial | None, user: str, now: float, changes: Mapping[str, Texts]) -> Trial:

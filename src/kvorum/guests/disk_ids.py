@@ -22,6 +22,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import CONFIG_PATH
 from kvorum.guests.config import GuestConfig
@@ -61,10 +62,7 @@ def path(vmid: int) -> str:
 
 def parse(file: File | None) -> Ids | None:
     """Returns the ids in a guest's file, or ``None`` if there is no file. A damaged file has no ids."""
-    try:
-        return None if file is None else msgspec.json.decode(file.data, type=dict[str, DiskId])
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return {}
+    return None if file is None else lenient.from_json(file.data, dict[str, DiskId]) or {}
 
 
 def read(store: Store, vmid: int) -> Ids | None:

@@ -16,6 +16,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.store import Delete, Store, Write
@@ -35,10 +36,7 @@ def path(vmid: int) -> str:
 def read(store: Store, vmid: int) -> Passwords:
     """Returns a guest's passwords. A damaged file has none."""
     file = store.read(path(vmid))
-    try:
-        return {} if file is None else msgspec.json.decode(file.data, type=dict[str, str])
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return {}
+    return {} if file is None else lenient.from_json(file.data, dict[str, str]) or {}
 
 
 def find(store: Store, password_hash: str) -> Passwords:

@@ -23,6 +23,7 @@ from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.lxc_commands import LXC_FOLDER
+from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
@@ -91,7 +92,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         guests = []
         for vmid in vmids:
             file = GuestType.CONTAINER.config_path(self._manager.store.node, vmid)
-            config = ContainerConfig.parse(vmid, lxc_files.read(Files(vmid).settings), file)
+            config = ContainerConfig.parse(vmid, text_in(Files(vmid).settings), file)
             guests.append(guest := self._container(config, await self._volumes.find(vmid)))
             guest.attach()
             log.info("CT %d: found %s", vmid, f"{guest.status}, pid {guest.pid}" if guest.pid else "ended")

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.core import lenient
 from kvorum.core.problems import Object, Problem, Severity
 
 KEY = "metric-servers"
@@ -47,10 +48,7 @@ def encode(states: Mapping[str, State]) -> bytes:
 
 def decode(data: bytes) -> dict[str, State]:
     """Decodes a node's states. Unreadable data counts as no state."""
-    try:
-        return msgspec.msgpack.decode(data, type=dict[str, State])
-    except msgspec.MsgspecError:
-        return {}
+    return lenient.from_msgpack(data, dict[str, State]) or {}
 
 
 def problems(states: Mapping[str, State]) -> list[Problem]:

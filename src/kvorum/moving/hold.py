@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import MemoEach
@@ -62,10 +63,7 @@ def encode(move: Waiting) -> bytes:
 
 def decode(file: File) -> Waiting | None:
     """Returns the move in a record, or ``None`` if the record is damaged."""
-    try:
-        return msgspec.json.decode(file.data, type=Waiting)
-    except (msgspec.MsgspecError, UnicodeError):
-        return None
+    return lenient.from_json(file.data, Waiting)
 
 
 @dataclass(frozen=True, slots=True)

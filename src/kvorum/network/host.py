@@ -14,6 +14,7 @@ from pathlib import Path
 
 from kvorum.core import clock, durable, programs
 from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.core.small_files import text_in
 from kvorum.interface import TaskLog
 from kvorum.network import kernel as network
 from kvorum.network.bridge import WIRELESS
@@ -222,10 +223,7 @@ class NetworkHost:
         return int(pid) if pid.isdecimal() and self._read(f"proc/{pid}/comm").strip() == program else None
 
     def _read(self, path: str) -> str:
-        try:
-            return (self._root / path).read_text(errors="replace")
-        except OSError:
-            return ""
+        return text_in(self._root / path)
 
     def _find(self, program: str) -> bool:
         return any(os.access(self._root / folder / program, os.X_OK) for folder in _FOLDERS)

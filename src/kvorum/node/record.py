@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from kvorum.core import features
+from kvorum.core import features, lenient
 
 KEY = features.NODE_RECORD_KEY
 """The key under which each node publishes its record in the store."""
@@ -48,7 +48,4 @@ def encode(record: NodeRecord) -> bytes:
 
 def decode(data: bytes) -> NodeRecord | None:
     """Decode a published record. Returns ``None`` if another version of Kvorum wrote an incompatible one."""
-    try:
-        return msgspec.msgpack.decode(data, type=NodeRecord)
-    except msgspec.MsgspecError:
-        return None
+    return lenient.from_msgpack(data, NodeRecord)

@@ -17,6 +17,7 @@ from msgspec import UNSET
 
 from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
+from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
 from kvorum.guests.registry import owners
@@ -39,7 +40,6 @@ Published = Mapping[str, bytes]
 """The result of ``Store.published``: maps each node's name to its data."""
 
 _encoder = msgspec.json.Encoder()
-_storage_records = msgspec.msgpack.Decoder(list[StorageRecord])
 _Notes = Mapping[int, Note]
 
 
@@ -190,12 +190,7 @@ def _make_nodes(inputs: tuple[Membership, Published, frozenset[str]]) -> dict[st
 
 def _make_storages(inputs: tuple[Membership, Published, File | None]) -> dict[tuple[str, str], bytes]:
     membership, published, file = inputs
-    records: dict[str, list[StorageRecord]] = {}
-    for node, data in published.items():
-        try:
-            records[node] = _storage_records.decode(data)
-        except msgspec.MsgspecError:
-            continue
+    records = lenient.by_node(published, lenient.from_msgpack, list[StorageRecord])
     nodes: dict[str, NodeRecord] = {}
     rows = resources.storage_rows(Snapshot(membership, nodes, {}, {}, records, configured(file)))
     return {(str(row["node"]), str(row["storage"])): to_json(plain(row)) for row in rows}

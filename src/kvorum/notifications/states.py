@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.core import durable
+from kvorum.core import durable, lenient
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.configuration import FILE, PRIVATE_FILE, Configuration
 from kvorum.notifications.waiting import Hold, Waiting
@@ -114,7 +114,4 @@ class TargetStates:
 
 
 def _decode(data: bytes) -> dict[str, TargetState]:
-    try:
-        return msgspec.json.decode(data, type=dict[str, TargetState])
-    except msgspec.MsgspecError:
-        return {}
+    return lenient.from_json(data, dict[str, TargetState]) or {}

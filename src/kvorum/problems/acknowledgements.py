@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.core import lenient
 from kvorum.core.problems import ObjectType, Severity
 from kvorum.problems.causes import Cause
 
@@ -65,10 +66,7 @@ Acknowledgements = Mapping[str, Acknowledgement]
 
 def parse(text: str) -> dict[str, Acknowledgement]:
     """Returns the file's content. A damaged file acknowledges nothing, so that no problem stays hidden."""
-    try:
-        return msgspec.json.decode(text, type=dict[str, Acknowledgement])
-    except (msgspec.MsgspecError, UnicodeError):
-        return {}
+    return lenient.from_json(text, dict[str, Acknowledgement]) or {}
 
 
 def render(acknowledgements: Acknowledgements) -> str:

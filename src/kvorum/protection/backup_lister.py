@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 import msgspec
 
 from kvorum.backup.jobs import overdue
-from kvorum.core import clock
+from kvorum.core import clock, lenient
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -175,7 +175,4 @@ def _backups_made(file: File | None) -> Mapping[tuple[str, str], Collection[floa
 
 
 def _decode_changes(data: bytes) -> Mapping[str, float]:
-    try:
-        return msgspec.msgpack.decode(data, type=dict[str, float])
-    except msgspec.MsgspecError:
-        return {}
+    return lenient.from_msgpack(data, dict[str, float]) or {}

@@ -25,6 +25,7 @@ import psutil
 
 from kvorum.core.guest_errors import GuestError, StartFailed
 from kvorum.core.programs import BlockingProcess
+from kvorum.core.small_files import text_in
 
 _AWAITING = re.compile(r"^.*: info: QEMU waiting for connection on: .*\n?", re.MULTILINE)
 LAST_OUTPUT_BYTES = 4096
@@ -201,10 +202,7 @@ def find_by_uid_range(first: int, last: int, name: str) -> dict[int, int]:
 
 def control_groups(pid: int) -> str:
     """Returns the text of /proc/PID/cgroup, which is empty if the process has ended."""
-    try:
-        return Path(f"/proc/{pid}/cgroup").read_text()
-    except OSError:
-        return ""
+    return text_in(Path(f"/proc/{pid}/cgroup"))
 
 
 def set_affinity(pid: int, cpus: Iterable[int]) -> None:

@@ -24,6 +24,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.backup.jobs.coverage import covered
+from kvorum.core import lenient
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.sections import Section
 from kvorum.tasks.schedule import enabled
@@ -52,10 +53,7 @@ class BackupState(msgspec.Struct, frozen=True):
 
 def decode(data: bytes) -> dict[int, BackupState]:
     """Parses backup-state.json into a mapping from guest id to state. An invalid file counts as empty."""
-    try:
-        return msgspec.json.decode(data, type=dict[int, BackupState])
-    except msgspec.MsgspecError:
-        return {}
+    return lenient.from_json(data, dict[int, BackupState]) or {}
 
 
 def encode(states: Mapping[int, BackupState]) -> bytes:

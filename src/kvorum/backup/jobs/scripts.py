@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from kvorum.backup.jobs import backup_jobs, watch
+from kvorum.core import lenient
 from kvorum.core.entry_checks import Known
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable, visible
@@ -101,7 +102,4 @@ def _cause(script: str, nodes: list[str]) -> str:
 
 @functools.lru_cache(maxsize=64)
 def _decoded(data: bytes) -> dict[str, Found]:
-    try:
-        return msgspec.json.decode(data, type=dict[str, Found])
-    except msgspec.MsgspecError:
-        return {}
+    return lenient.from_json(data, dict[str, Found]) or {}

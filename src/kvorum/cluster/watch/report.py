@@ -9,6 +9,8 @@ from collections.abc import Mapping
 
 import msgspec
 
+from kvorum.core import lenient
+
 KEY = "links-and-clocks"
 
 
@@ -58,13 +60,7 @@ def encode(report: Report) -> bytes:
 
 def decode(published: Mapping[str, bytes]) -> dict[str, Report]:
     """Returns the published reports by node name, sorted. Reports that can't be decoded are skipped."""
-    reports = {}
-    for node, value in sorted(published.items()):
-        try:
-            reports[node] = msgspec.msgpack.decode(value, type=Report)
-        except msgspec.MsgspecError:
-            continue
-    return reports
+    return lenient.by_node(dict(sorted(published.items())), lenient.from_msgpack, Report)
 
 
 def warnings(reports: Mapping[str, Report]) -> tuple[Warning, ...]:

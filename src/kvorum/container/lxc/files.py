@@ -120,11 +120,3 @@ class Files:
 def vmids_in(folder: Path) -> list[int]:
     """Returns the ids that have a folder in ``LXC_FOLDER`` or ``RUN_FOLDER``."""
     return sorted(int(path.name) for path in folder.glob("[1-9]*") if path.name.isdecimal())
-
-
-def read(path: Path) -> str:
-    """Returns a file's text, or "" if it can't be read."""
-    try:
-        return path.read_text(errors="replace")
-    except OSError:
-        return ""

@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 
 from kvorum.container.lxc import limits
-from kvorum.container.lxc.files import read
+from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import IdMap, IdRange
 from kvorum.storage.host import programs
 
@@ -18,11 +18,11 @@ _reserving = threading.Lock()
 
 def read_node() -> limits.Node:
     """Returns the node's abilities, from sysfs."""
-    controllers = read(CGROUPS / "cgroup.controllers").split()
+    controllers = text_in(CGROUPS / "cgroup.controllers").split()
     enforces = {key for key, file in limits.FILES.items() if file.partition(".")[0] in controllers}
     if any(CGROUPS.glob("*/memory.max")) and not any(CGROUPS.glob("*/memory.swap.max")):
         enforces.discard("swap")
-    processors = read(CGROUPS / "cpuset.cpus.effective") or read(Path("/sys/devices/system/cpu/online"))
+    processors = text_in(CGROUPS / "cpuset.cpus.effective") or text_in(Path("/sys/devices/system/cpu/online"))
     has_apparmor = Path("/sys/kernel/security/apparmor").is_dir()
     return limits.Node(frozenset(enforces), limits.parse_processors(processors), has_apparmor)
 
@@ -36,7 +36,7 @@ def reserve_ids(id_map: IdMap) -> None:
         return
     with _reserving:
         for mapped in id_map.ranges:
-            if not is_reserved(mapped, read(Path(f"/etc/sub{mapped.kind}id"))):
+            if not is_reserved(mapped, text_in(Path(f"/etc/sub{mapped.kind}id"))):
                 ids = f"{mapped.outside}-{mapped.outside + mapped.count - 1}"
                 programs.run(["usermod", f"--add-sub{mapped.kind}ids", ids, "root"], _DEADLINE_S)
 

@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.container.lxc import compiler, log, raw_lines
-from kvorum.container.lxc.files import Files, read
+from kvorum.container.lxc.files import Files
 from kvorum.container.lxc.host import CGROUPS
 from kvorum.container.start_checks import first_process
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, StartFailed
+from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.qemu.host_resources import HOST_UNIT
 from kvorum.qemu.process import Process, control_groups, start_time
@@ -99,7 +100,7 @@ class Unit:
         except KvorumError as error:
             failure = str(error)
         await self.remove()
-        text = read(files.log)
+        text = text_in(files.log)
         if not log.has_started(text):
             raise _failure(config, log.reason(text) or failure or "LXC gives no reason")
         if crash := log.crash(text):
@@ -139,7 +140,7 @@ class Unit:
 
     def monitor(self) -> Process | None:
         """Returns ``lxc-start``, which lives as long as the container, or ``None`` if it has ended."""
-        text = read(self._files.monitor_pid).strip()
+        text = text_in(self._files.monitor_pid).strip()
         pid = int(text) if text.isdecimal() else 0
         started = start_time(pid) if pid else 0
         if not started or f"/{self.name}" not in control_groups(pid):

@@ -11,6 +11,7 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
 from kvorum.storage.images import image_locks
 
 SYS_BLOCK = Path("/sys/block")
@@ -74,10 +75,7 @@ def node(name: str) -> str:
 
 def attribute(device: str, name: str) -> str:
     """Returns a device's file in sysfs, or "" if either is missing. Never waits for the device."""
-    try:
-        return (SYS_BLOCK / Path(device).name / name).read_text().strip()
-    except OSError:
-        return ""
+    return value_in(SYS_BLOCK / Path(device).name / name)
 
 
 def sequence(device: str) -> int:

@@ -11,11 +11,10 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
-import msgspec
-
 from kvorum.container.volumes import ext4, freezing, model
 from kvorum.container.volumes.attachment import PATIENCE_S, RECORD, Attachment, Node
 from kvorum.container.volumes.model import Mounted, Purpose, Record, Tree
+from kvorum.core import lenient
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, WritesLost
@@ -255,10 +254,8 @@ class ContainerVolumes:
             self._node.volumes.forget_all()
 
     def _take_over(self, vmid: int) -> None:
-        try:
-            record = msgspec.json.decode(self._node.files.path(vmid, RECORD).read_bytes(), type=Record)
-        except (OSError, msgspec.MsgspecError):
-            record = Record(vmid=vmid, purpose=Purpose.TASK)
+        record = lenient.from_json_file(self._node.files.path(vmid, RECORD), Record)
+        record = record or Record(vmid=vmid, purpose=Purpose.TASK)
         self._attachments[vmid] = Attachment(self._node, record)
         self._node.volumes.count_again(vmid, [Disk(entry.volume, {}) for entry in record.entries])
         if record.purpose is not Purpose.ADMIN:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.ha.daemons import records
 from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
 from kvorum.ha.status.reports import LateReset
@@ -30,10 +31,7 @@ def read(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
     found = {}
     for node in nodes:
         if (file := store.read(path(node))) is not None:
-            try:
-                found[node] = msgspec.json.decode(file.data, type=LateReset)
-            except msgspec.MsgspecError:
-                found[node] = _UNREADABLE
+            found[node] = lenient.from_json(file.data, LateReset) or _UNREADABLE
     return found
 
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from kvorum.core.small_files import text_in
+
 ROOT = Path("/")
 _FOLDERS = ("etc", "run", "usr/local/lib", "usr/lib")
 
@@ -19,16 +21,11 @@ def configured(module: str) -> list[tuple[str, str]]:
     words = []
     for folder in _FOLDERS:
         for file in sorted((ROOT / folder / "modprobe.d").glob("*.conf")):
-            for line in _read(file).replace("\\\n", "").splitlines():
+            for line in text_in(file).replace("\\\n", "").splitlines():
                 if line.split()[:2] == ["options", module]:
                     words += line.split()[2:]
     prefix = f"{module}."
-    words += [word[len(prefix) :] for word in _read(ROOT / "proc/cmdline").split() if word.startswith(prefix)]
+    words += [
+        word[len(prefix) :] for word in text_in(ROOT / "proc/cmdline").split() if word.startswith(prefix)
+    ]
     return [(name.replace("-", "_"), value) for name, _, value in (word.partition("=") for word in words)]
-
-
-def _read(file: Path) -> str:
-    try:
-        return file.read_text(errors="replace")
-    except OSError:
-        return ""

@@ -11,11 +11,10 @@ import contextlib
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import durable, lenient
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.fencing.heartbeat import Incarnation
 
@@ -28,8 +27,6 @@ The file is in the node's state directory, so it survives a reboot.
 """
 RUN = "ha-lrm.json"
 """The file with the daemon's latest ``Run`` record. It is in /run, so it is lost at a reboot."""
-
-T = TypeVar("T")
 
 
 class Boots(msgspec.Struct, frozen=True):
@@ -67,7 +64,7 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
     """
     previous = previous_run(run_dir)
     if previous is None:
-        boots = _read(state_dir / BOOTS, Boots) or Boots(0)
+        boots = lenient.from_json_file(state_dir / BOOTS, Boots) or Boots(0)
         booted = int(time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
         previous = Run(max(boots.number + 1, booted))
         with contextlib.suppress(OSError):
@@ -81,7 +78,7 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
 
 def previous_run(run_dir: Path) -> Run | None:
     """Returns the record that was saved last, or ``None`` if the daemon has not run since the boot."""
-    return _read(run_dir / RUN, Run)
+    return lenient.from_json_file(run_dir / RUN, Run)
 
 
 def save_run(run_dir: Path, record: Run) -> None:
@@ -96,7 +93,7 @@ def ballots(state_dir: Path, current: Ballot) -> list[Ballot]:
 
     A ballot says how many votes each node has in one version of corosync.conf.
     """
-    saved = _read(state_dir / BALLOTS, list[Ballot]) or []
+    saved = lenient.from_json_file(state_dir / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in saved if ballot.version < current.version]
 
 
@@ -107,10 +104,3 @@ def save_ballots(state_dir: Path, active: Sequence[Ballot]) -> None:
     """
     with contextlib.suppress(OSError):
         durable.write(state_dir / BALLOTS, msgspec.json.encode(active))
-
-
-def _read(path: Path, kind: type[T]) -> T | None:
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (OSError, msgspec.MsgspecError):
-        return None

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.ha.daemons import records
 from kvorum.ha.status.reports import Waiver
 from kvorum.store import Delete, Expect, Store, Write
@@ -26,10 +27,7 @@ def read(store: Store, nodes: Iterable[str]) -> dict[str, Waiver]:
     found = {}
     for node in nodes:
         if (file := store.read(path(node))) is not None:
-            try:
-                found[node] = msgspec.json.decode(file.data, type=Waiver)
-            except msgspec.MsgspecError:
-                found[node] = Waiver(0.0)
+            found[node] = lenient.from_json(file.data, Waiver) or Waiver(0.0)
     return found
 
 

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
 from kvorum.ha.daemons import module_options
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog import ALARM_ONLY, MAGIC_CLOSE, is_socket, open_watchdog
@@ -143,7 +144,7 @@ def _cannot_be_disarmed(path: str) -> bool:
 
 
 def _ipmi_option(name: str) -> str:
-    return _read(SYS / "module/ipmi_watchdog/parameters" / name)
+    return value_in(SYS / "module/ipmi_watchdog/parameters" / name)
 
 
 def _harmful_softdog_option() -> str:
@@ -156,11 +157,4 @@ def _harmful_softdog_option() -> str:
 
 def _value(path: str, attribute: str) -> str:
     """Returns a device's attribute from sysfs, or "" if it has none."""
-    return _read(SYS / "class/watchdog" / Path(path).name / attribute)
-
-
-def _read(file: Path) -> str:
-    try:
-        return file.read_text().strip()
-    except OSError:
-        return ""
+    return value_in(SYS / "class/watchdog" / Path(path).name / attribute)

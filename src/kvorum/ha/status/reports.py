@@ -13,10 +13,10 @@ from __future__ import annotations
 import itertools
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha.fencing.watchdogs import Driver
@@ -134,9 +134,6 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The resources whose local disk has failed (see ``truncate_disks``)."""
 
 
-_Report = TypeVar("_Report", CrmReport, LrmReport)
-
-
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
     """Returns the first ``MAX_WAITING`` waiting resources. A CRM's report has no room for more."""
     return dict(itertools.islice(waiting.items(), MAX_WAITING))
@@ -187,12 +184,12 @@ def encode(report: CrmReport | LrmReport) -> bytes:
 
 def crm_reports(store: Store) -> dict[str, CrmReport]:
     """Returns the reports of all running CRMs, by node."""
-    return _reports(store, CRM, CrmReport)
+    return lenient.by_node(store.published(CRM), lenient.from_json, CrmReport)
 
 
 def lrm_reports(store: Store) -> dict[str, LrmReport]:
     """Returns the reports of all running LRMs, by node."""
-    return _reports(store, LRM, LrmReport)
+    return lenient.by_node(store.published(LRM), lenient.from_json, LrmReport)
 
 
 def daemons_run(store: Store) -> bool:
@@ -207,13 +204,3 @@ def require_daemons(store: Store) -> None:
             "No HA daemon runs in the cluster, so no node would follow the order. "
             f"Run on every node: {ENABLE}"
         ).because(ErrorCode.HA_OFF)
-
-
-def _reports(store: Store, key: str, kind: type[_Report]) -> dict[str, _Report]:
-    reports = {}
-    for node, data in store.published(key).items():
-        try:
-            reports[node] = msgspec.json.decode(data, type=kind)
-        except msgspec.MsgspecError:
-            continue  # a later version may publish values that this one does not know
-    return reports

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.small_files import value_in
 from kvorum.network import rtnetlink
 from kvorum.network.links import wiring
 from kvorum.network.links.filter import Port
@@ -123,10 +124,7 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
             f"{'' if name == 'vmbr0' else f' --bridge {name}'}', or choose another bridge for the guest's "
             "network card"
         ).because(ErrorCode.BRIDGE_MISSING, bridge=name)
-    try:
-        vlan_aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"
-    except OSError:
-        vlan_aware = False  # this kernel does not support VLAN filtering in bridges
+    vlan_aware = value_in(folder / "bridge" / "vlan_filtering") == "1"
     ports = sorted(path.name for path in (folder / "brif").iterdir()) if (folder / "brif").is_dir() else []
     return Bridge(name, vlan_aware, int((folder / "mtu").read_text()), tuple(ports))
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
+
 Row = dict[str, object]
 
 SYSFS, UDEV, MOUNTS = Path("/sys"), Path("/run/udev/data"), Path("/proc/self/mountinfo")
@@ -45,13 +47,13 @@ def disks(
     mounted = _mounted(mounts)
     rows: list[Row] = []
     for folder in sorted((sysfs / "block").glob("*")):
-        if folder.name.startswith(_IGNORED_PREFIXES) or _text(folder / "hidden") == "1":
+        if folder.name.startswith(_IGNORED_PREFIXES) or value_in(folder / "hidden") == "1":
             continue
         parts = [part for part in sorted(folder.glob(f"{folder.name}*")) if (part / "partition").exists()]
         row = _common_fields(folder, udev, mounted)
         if parts:
             row["used"] = row.get("used") or "partitions"
-        if _properties(udev, _text(folder / "dev")).get("ID_PATH", "").startswith("ip-"):
+        if _properties(udev, value_in(folder / "dev")).get("ID_PATH", "").startswith("ip-"):
             row.setdefault("used", "iSCSI")  # another node may use the LUN
         if unused and "used" in row:
             continue
@@ -65,12 +67,12 @@ def disks(
 
 def _common_fields(folder: Path, udev: Path, mounted: set[str]) -> Row:
     """Returns the fields that both disks and partitions have, such as path and size."""
-    device_number = _text(folder / "dev")
+    device_number = value_in(folder / "dev")
     properties = _properties(udev, device_number)
     holders = sorted(holder.name for holder in (folder / "holders").glob("*"))
     row: Row = {
         "devpath": f"/dev/{folder.name}",
-        "size": int(_text(folder / "size") or 0) * SECTOR_BYTES,
+        "size": int(value_in(folder / "size") or 0) * SECTOR_BYTES,
         "gpt": int(properties.get("ID_PART_TABLE_TYPE") == "gpt"),
         "mounted": int(device_number in mounted),
         "osdid": -1,
@@ -93,38 +95,30 @@ def members(device: str, sysfs: Path = SYSFS) -> list[Path]:
 
 def _disk_fields(folder: Path, udev: Path) -> Row:
     """Returns the fields that only whole disks have, such as model and serial number."""
-    properties = _properties(udev, _text(folder / "dev"))
-    is_rotational = _text(folder / "queue/rotational") == "1"
+    properties = _properties(udev, value_in(folder / "dev"))
+    is_rotational = value_in(folder / "queue/rotational") == "1"
     row: Row = {
         "type": "nvme" if folder.name.startswith("nvme") else "hdd" if is_rotational else "ssd",
         "health": "UNKNOWN",
         "wearout": "N/A",
     }
     identifiers = {
-        "vendor": _text(folder / "device/vendor"),
-        "model": _text(folder / "device/model") or properties.get("ID_MODEL", ""),
+        "vendor": value_in(folder / "device/vendor"),
+        "model": value_in(folder / "device/model") or properties.get("ID_MODEL", ""),
         "serial": properties.get("ID_SERIAL_SHORT")
-        or _text(folder / "device/serial")
-        or _text(folder / "serial"),
-        "wwn": properties.get("ID_WWN") or _text(folder / "wwid"),
+        or value_in(folder / "device/serial")
+        or value_in(folder / "serial"),
+        "wwn": properties.get("ID_WWN") or value_in(folder / "wwid"),
     }
     return row | {name: text for name, text in identifiers.items() if text}
 
 
 def _properties(udev: Path, device_number: str) -> dict[str, str]:
     """Returns udev's properties of a block device, by its ``major:minor``."""
-    lines = _text(udev / f"b{device_number}").splitlines()
+    lines = value_in(udev / f"b{device_number}").splitlines()
     return dict(line[2:].partition("=")[::2] for line in lines if line.startswith("E:"))
 
 
 def _mounted(mounts: Path) -> set[str]:
     """Returns the mounted block devices as ``major:minor`` (proc_pid_mountinfo(5))."""
-    return {line.split()[2] for line in _text(mounts).splitlines() if len(line.split()) > 2}
-
-
-def _text(file: Path) -> str:
-    """Returns the text of a small file, or "" if it can't be read, for example after a disk was removed."""
-    try:
-        return file.read_text(encoding="utf-8", errors="replace").strip()
-    except OSError:
-        return ""
+    return {line.split()[2] for line in value_in(mounts).splitlines() if len(line.split()) > 2}

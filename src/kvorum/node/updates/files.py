@@ -15,7 +15,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import durable, lenient
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -98,10 +98,7 @@ DPKG = "dpkg"
 
 def load(path: Path, kind: type[S]) -> S | None:
     """Returns the content of a file, or ``None`` if it is missing or damaged."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (OSError, ValueError, msgspec.DecodeError, RecursionError):
-        return None
+    return lenient.from_json_file(path, kind)
 
 
 def save(path: Path, value: msgspec.Struct) -> None:

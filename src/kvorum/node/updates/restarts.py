@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core.plain_text import listed
+from kvorum.core.small_files import text_in
 
 _VERSION = re.compile(r"(\d[\d.]*)([^-]*(?:-\d+(?=-|$))*)")
 """The part of a kernel's release before its flavour, such as ``6.12.57+deb13`` or ``6.1.0-21``."""
@@ -54,10 +55,10 @@ def _numbers(release: str) -> list[list[int]]:
 
 def reboot(root: Path) -> Reboot:
     """Returns whether the system below ``root`` needs a reboot. This call blocks."""
-    running = _text(root / "proc/sys/kernel/osrelease").strip()
+    running = text_in(root / "proc/sys/kernel/osrelease").strip()
     images = installed_kernels(root)
     requested = (root / "run/reboot-required").exists()
-    packages = _text(root / "run/reboot-required.pkgs").split() if requested else ()
+    packages = text_in(root / "run/reboot-required.pkgs").split() if requested else ()
     newer = newer_kernel(running, images)
     next_kernel = (newer or running) if running in images else max(images, key=_numbers, default="")
     obstacle = _obstacle(root, next_kernel) if next_kernel else ""
@@ -73,7 +74,7 @@ def installed_kernels(root: Path) -> list[str]:
 def _obstacle(root: Path, release: str) -> str:
     """Returns what a kernel lacks to run this node, with the remedy, or an empty text."""
     modules = (
-        _text(root / folder / release / "modules.dep") for folder in ("usr/lib/modules", "lib/modules")
+        text_in(root / folder / release / "modules.dep") for folder in ("usr/lib/modules", "lib/modules")
     )
     if (root / "sys/module/zfs").exists() and not any(map(_ZFS.search, modules)):
         return (
@@ -109,10 +110,3 @@ def with_old_qemu(pids: Mapping[int, int]) -> list[int]:
             if Path(f"/proc/{pid}/exe").readlink().name.endswith(" (deleted)"):
                 vmids.append(vmid)
     return vmids
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text("utf-8", "replace")
-    except OSError:
-        return ""

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.operations.migration import network
@@ -38,10 +39,7 @@ class Endpoint(msgspec.Struct, frozen=True):
 
 def endpoints(store: Store, node: str) -> list[Endpoint]:
     """Returns the test ports that a node has published. A node with Kvorum 0.2 has none."""
-    try:
-        return msgspec.msgpack.decode(store.published(KEY).get(node, b""), type=list[Endpoint])
-    except msgspec.MsgspecError:
-        return []
+    return lenient.from_msgpack(store.published(KEY).get(node, b""), list[Endpoint]) or []
 
 
 def transfer_networks(store: Store) -> Mapping[str, str]:

@@ -12,6 +12,7 @@ from collections.abc import Collection
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.store import Edit, Store, Write, edit_files
 from kvorum.store.node_versions import node_versions
 
@@ -35,10 +36,7 @@ def path(node: str) -> str:
 def read(store: Store, node: str) -> Off:
     """Returns a node's record. A missing or invalid one proves nothing."""
     file = store.read(path(node))
-    try:
-        return msgspec.json.decode(file.data, type=Off) if file is not None else Off()
-    except msgspec.MsgspecError:
-        return Off()
+    return Off() if file is None else lenient.from_json(file.data, Off) or Off()
 
 
 def writes(store: Store, node: str, *, whole: bool, guests: Collection[int]) -> list[Write]:

@@ -27,6 +27,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
 from kvorum.replication.copies.states import History, State
 from kvorum.replication.transfer.replica import Labels
@@ -385,7 +386,4 @@ def path(vmid: int) -> str:
 @functools.lru_cache(maxsize=4096)
 def decode(data: bytes) -> Record | None:
     """Returns the record in a file, or ``None`` if the file is damaged."""
-    try:
-        return msgspec.json.decode(data, type=Record)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
-        return None
+    return lenient.from_json(data, Record)

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
@@ -133,10 +134,7 @@ class FreshnessReader:
 def read_mark(store: Store, vmid: int) -> Mark | None:
     """Returns a guest's mark, or ``None`` if there is none or it can't be read."""
     file = store.read(mark_path(vmid))
-    try:
-        return msgspec.json.decode(file.data, type=Mark) if file is not None else None
-    except (ValueError, msgspec.MsgspecError):
-        return None
+    return None if file is None else lenient.from_json(file.data, Mark)
 
 
 def encode_errors(errors: Mapping[str, str]) -> bytes:
@@ -150,13 +148,7 @@ def encode_errors(errors: Mapping[str, str]) -> bytes:
 
 
 def _decode_errors(published: _Published) -> dict[str, dict[str, str]]:
-    errors = {}
-    for node, data in published:
-        try:
-            errors[node] = msgspec.msgpack.decode(zlib.decompress(data), type=dict[str, str])
-        except (msgspec.MsgspecError, zlib.error):
-            continue  # a later version may use another format
-    return errors
+    return lenient.by_node(dict(published), lenient.from_compressed, dict[str, str])
 
 
 def _decode_catch_ups(published: _Published) -> dict[str, dict[str, int]]:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
 from kvorum.replication.jobs.config import Job, jobs
@@ -127,7 +128,4 @@ def _write(edit: Edit, path: str, entries: Mapping[str, Entry]) -> None:
 
 
 def _parse(text: str) -> dict[str, Entry]:
-    try:
-        return msgspec.json.decode(text, type=dict[str, Entry])
-    except (msgspec.MsgspecError, UnicodeError):
-        return {}
+    return lenient.from_json(text, dict[str, Entry]) or {}

@@ -10,6 +10,7 @@ from enum import StrEnum
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "replication-sync"
@@ -69,7 +70,4 @@ def of_node(store: Store, node: str) -> Mapping[str, Report]:
 
 @functools.lru_cache(maxsize=64)
 def _decode(data: bytes) -> Mapping[str, Report]:
-    try:
-        return msgspec.msgpack.decode(zlib.decompress(data), type=dict[str, Report])
-    except (msgspec.MsgspecError, zlib.error):
-        return {}  # a later version may use another format
+    return lenient.from_compressed(data, dict[str, Report]) or {}

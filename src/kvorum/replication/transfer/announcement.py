@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import VALUE_BYTES, Store
@@ -65,13 +66,7 @@ def encode(copies: Iterable[Announced]) -> bytes:
 
 def decode_value(published: Mapping[str, bytes]) -> dict[str, tuple[Announced, ...]]:
     """Returns the newest restore points on each node, from the published values of one key."""
-    copies = {}
-    for node, data in published.items():
-        try:
-            copies[node] = msgspec.msgpack.decode(zlib.decompress(data), type=tuple[Announced, ...])
-        except (msgspec.MsgspecError, zlib.error):
-            continue  # a later version may use another format
-    return copies
+    return lenient.by_node(published, lenient.from_compressed, tuple[Announced, ...])
 
 
 def published(store: Store) -> Published:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
 from kvorum.store import Store
 
 ROOT = Path("/")
@@ -56,8 +57,8 @@ def served() -> list[str]:
     Each has two, such as ``nbd0`` and ``block/43:0``. Kvorum's udev rules prevent those in /dev/disk.
     """
     backends = sorted((ROOT / "sys/block").glob("nbd*/backend"))
-    folders = (file.parent for file in backends if _text(file).startswith(BACKEND))
-    return [name for each in folders for name in (each.name, f"block/{_text(each / 'dev')}")]
+    folders = (file.parent for file in backends if value_in(file).startswith(BACKEND))
+    return [name for each in folders for name in (each.name, f"block/{value_in(each / 'dev')}")]
 
 
 def _kernel_name(device: str) -> str:
@@ -77,20 +78,13 @@ def _is_volume(folder: Path) -> bool:
     if folder.name.startswith("nbd"):
         return True  # it has no name, and is how administrators look into an image
     if folder.name.startswith("zd"):
-        record = _text(ROOT / f"run/udev/data/b{_text(folder / 'dev')}")
+        record = value_in(ROOT / f"run/udev/data/b{value_in(folder / 'dev')}")
         if (link := re.search(r"^S:zvol/.*", record, re.MULTILINE)) is None:
             return True  # udev has not named it yet
         name = link[0]
-    elif _text(folder / "dm/uuid").startswith("LVM-"):
+    elif value_in(folder / "dm/uuid").startswith("LVM-"):
         # Device mapper joins the names of group and volume with a hyphen, and doubles their own hyphens.
-        name = _text(folder / "dm/name").replace("--", "\0").replace("-", "/").replace("\0", "-")
+        name = value_in(folder / "dm/name").replace("--", "\0").replace("-", "/").replace("\0", "-")
     else:
-        name = _text(folder / ("device/name" if folder.name.startswith("rbd") else "loop/backing_file"))
+        name = value_in(folder / ("device/name" if folder.name.startswith("rbd") else "loop/backing_file"))
     return _VOLUME.match(name.rpartition("/")[2]) is not None
-
-
-def _text(file: Path) -> str:
-    try:
-        return file.read_text(encoding="utf-8", errors="replace").strip()
-    except OSError:
-        return ""

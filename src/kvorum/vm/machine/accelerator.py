@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core import programs
+from kvorum.core import lenient, programs
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import StartFailed
 from kvorum.core.programs import DEVNULL
@@ -78,7 +78,7 @@ class KvmTest:
         async with self._lock:
             boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
             version += f":{kvm_host.device_identity()}"
-            cached = await asyncio.to_thread(_read_cache, self._cache)
+            cached = await asyncio.to_thread(lenient.from_json_file, self._cache, _Cached)
             if cached and (cached.boot, cached.binary, cached.result.name) == (boot, version, "kvm"):
                 return cached.result
             if self._failures > failures_before:
@@ -206,13 +206,6 @@ def _boot_and_binary(binary: str) -> tuple[str, str]:
         return boot, binary
     stat = Path(path).stat()
     return boot, f"{path}:{stat.st_size}:{stat.st_mtime_ns}"
-
-
-def _read_cache(cache: Path) -> _Cached | None:
-    try:
-        return msgspec.json.decode(cache.read_bytes(), type=_Cached)
-    except (OSError, msgspec.MsgspecError):
-        return None
 
 
 def _write_cache(cache: Path, data: bytes) -> None:

@@ -22,7 +22,8 @@ import psutil
 
 from kvorum.core import programs
 from kvorum.core.findings import Finding
-from kvorum.vm.passthrough.sysfs import children, text
+from kvorum.core.small_files import value_in
+from kvorum.vm.passthrough.sysfs import children
 
 VolumeGroups: TypeAlias = Mapping[str, Collection[str]]
 """Maps the name of each storage's group to its UUIDs. Without any, all groups of that name count."""
@@ -111,13 +112,13 @@ class HostUse:
     def _layer_use(self, name: str, path: Path, folders: Collection[Path]) -> str:
         """Returns why a RAID or a logical volume is the node's own, although nothing has mounted it."""
         for group in self._volume_groups:
-            has_name = re.match(rf"{re.escape(group.replace('-', '--'))}-(?!-)", text(path / "dm/name"))
-            if has_name and self._is_of_storage(group, text(path / "dm/uuid").removeprefix("LVM-")[:32]):
+            has_name = re.match(rf"{re.escape(group.replace('-', '--'))}-(?!-)", value_in(path / "dm/name"))
+            if has_name and self._is_of_storage(group, value_in(path / "dm/uuid").removeprefix("LVM-")[:32]):
                 return f"is part of the volume group {group} of a storage"
         names = {f"/dev/{name}"}
         for fact in self._udev_facts(path):
             names.add(re.sub(r"^E:ID_FS_(?=(UUID|LABEL)=)", "", re.sub(r"^S:", "/dev/", fact)))
-        lines = text(self._root / "etc/fstab").replace('"', "").splitlines()
+        lines = value_in(self._root / "etc/fstab").replace('"', "").splitlines()
         if any(names.intersection(line.split()[:1]) for line in lines):
             return "is listed in /etc/fstab"
         if self._passed is not None:
@@ -133,7 +134,7 @@ class HostUse:
         return not known or uuid.replace("-", "") in {each.replace("-", "") for each in known}
 
     def _udev_facts(self, path: Path) -> list[str]:
-        return text(self._root / f"run/udev/data/b{text(path / 'dev')}").splitlines()
+        return value_in(self._root / f"run/udev/data/b{value_in(path / 'dev')}").splitlines()
 
     def _with_holders(self, name: str, path: Path) -> Iterator[tuple[str, Path]]:
         """Yields a disk, and the RAIDs and logical volumes above it with their partitions."""
@@ -144,10 +145,10 @@ class HostUse:
                     yield from self._with_holders(*above)
 
     def _known_use(self, name: str, path: Path) -> str:
-        number = text(path / "dev")
+        number = value_in(path / "dev")
         if place := self._mounts.get(number) or self._mounts.get(f"/dev/{name}"):
             return f"is mounted at {place}"
-        if f"/dev/{name}" in text(self._root / "proc/swaps").split():
+        if f"/dev/{name}" in value_in(self._root / "proc/swaps").split():
             return "is swap space"
         if any(self._root.glob(f"sys/fs/btrfs/*/devices/{name}")):
             return "is part of a mounted btrfs"
@@ -170,7 +171,7 @@ class HostUse:
             is_held = any((*path.glob("holders/*"), *path.glob(f"{name}*/holders/*")))
             if error.errno == errno.EBUSY and not is_held:
                 return "is in use, for example by a ZFS pool"
-        if process := self._open_disks.get(text(path / "dev")):
+        if process := self._open_disks.get(value_in(path / "dev")):
             return f"is open in {process}"
         if group := self._physical_volumes.get(f"/dev/{name}"):
             return f"is part of the volume group {group} of a storage"
@@ -180,7 +181,7 @@ class HostUse:
     def _mounts(self) -> dict[str, str]:
         """Maps the number and the file of each mounted device to its first mount point (proc(5))."""
         mounts: dict[str, str] = {}
-        for line in text(self._root / "proc/self/mountinfo").splitlines():
+        for line in value_in(self._root / "proc/self/mountinfo").splitlines():
             fields, source = line.split(), line.partition(" - ")[2].split()[1:2]
             for device in (fields[2], *source):
                 mounts.setdefault(device, fields[4])
@@ -197,7 +198,7 @@ class HostUse:
                     if str(link.readlink()).startswith("/dev/") and stat.S_ISBLK(
                         (info := link.stat()).st_mode
                     ):
-                        name = text(process / "comm")
+                        name = value_in(process / "comm")
                         if "udev" not in name:  # udev looks at the disks of a device that has just come back
                             number = f"{os.major(info.st_rdev)}:{os.minor(info.st_rdev)}"
                             found[number] = f"{name} (pid {process.name})"
@@ -239,32 +240,32 @@ class HostUse:
             yield Finding("device", f"it is the node's only network card ({', '.join(own)})", _OTHER)
 
     def _others(self, folder: Path) -> Iterator[Finding]:
-        if text(folder / "sriov_numvfs") not in ("", "0"):
+        if value_in(folder / "sriov_numvfs") not in ("", "0"):
             yield Finding(
                 "device", "it provides virtual functions (SR-IOV)", "pass one of those through instead"
             )
         for name, path in self._class("watchdog").items():
-            if path.is_relative_to(folder) and text(path / "state") != "inactive":
+            if path.is_relative_to(folder) and value_in(path / "state") != "inactive":
                 yield Finding("device", f"it provides the watchdog /dev/{name}", _OTHER)
 
 
 def _is_automatic(folder: Path) -> bool:
     """Returns whether a block device is a RAID or a logical volume, which Debian activates unasked."""
-    return (folder / "md").is_dir() or text(folder / "dm/uuid").startswith("LVM-")
+    return (folder / "md").is_dir() or value_in(folder / "dm/uuid").startswith("LVM-")
 
 
 def _other_holder(name: str, path: Path) -> str:
     """Returns the use of a disk by something that the administrator has set up, such as encryption."""
     others = (holder for holder in children(path / "holders") if not _is_automatic(holder))
-    return next((f"is part of {text(holder / 'dm/name') or holder.name}" for holder in others), "")
+    return next((f"is part of {value_in(holder / 'dm/name') or holder.name}" for holder in others), "")
 
 
 def obtainable_mib(root: Path) -> int | None:
     """Returns the most memory that the kernel can provide without ending a process, if it tells."""
-    kib = dict(line.split()[:2] for line in text(root / "proc/meminfo").splitlines())
+    kib = dict(line.split()[:2] for line in value_in(root / "proc/meminfo").splitlines())
     if "MemAvailable:" not in kib:
         return None
-    rows = (line.split() for line in text(root / "proc/spl/kstat/zfs/arcstats").splitlines())
+    rows = (line.split() for line in value_in(root / "proc/spl/kstat/zfs/arcstats").splitlines())
     zfs_cache = sum(int(row[2]) for row in rows if row[:1] == ["size"])
     return (int(kib["MemAvailable:"]) + int(kib.get("SwapFree:", 0)) >> 10) + (zfs_cache >> 20)
 

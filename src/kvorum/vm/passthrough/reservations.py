@@ -17,8 +17,9 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.small_files import value_in
 from kvorum.vm.passthrough.claims import Binding
-from kvorum.vm.passthrough.sysfs import Sysfs, text
+from kvorum.vm.passthrough.sysfs import Sysfs
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +45,7 @@ class Reservations:
 
     @cached_property
     def _boot(self) -> str:
-        return text(self._sysfs.root / "proc/sys/kernel/random/boot_id")
+        return value_in(self._sysfs.root / "proc/sys/kernel/random/boot_id")
 
     @cached_property
     def _all(self) -> dict[str, Reservation]:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from kvorum.core import netlink, programs
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.small_files import value_in
 
 VFIO = "vfio-pci"
 DEADLINE_S = 30.0
@@ -68,7 +69,7 @@ class Sysfs:
         """Returns the function with a full address, or ``None`` if the node has none."""
         folder = self._pci / "devices" / address
         vendor, device, sub_vendor, sub_device, class_code = (
-            text(folder / name).removeprefix("0x")
+            value_in(folder / name).removeprefix("0x")
             for name in ("vendor", "device", "subsystem_vendor", "subsystem_device", "class")
         )
         if not vendor:
@@ -91,13 +92,13 @@ class Sysfs:
 
     def iommu_remedy(self) -> str:
         """Returns what the administrator must do to get an IOMMU."""
-        tables, cmdline = self.root / "sys/firmware/acpi/tables", text(self.root / "proc/cmdline").split()
+        tables, cmdline = self.root / "sys/firmware/acpi/tables", value_in(self.root / "proc/cmdline").split()
         grub = "GRUB_CMDLINE_LINUX in /etc/default/grub, run 'update-grub' and reboot"
         if off := [word for word in cmdline if word in ("iommu=off", "intel_iommu=off", "amd_iommu=off")]:
             return f"remove {off[0]} from {grub}"
         if (tables / "DMAR").exists():
             return f"add intel_iommu=on to {grub}"
-        if "AuthenticAMD" in text(self.root / "proc/cpuinfo"):
+        if "AuthenticAMD" in value_in(self.root / "proc/cpuinfo"):
             return "enable 'IOMMU' or 'AMD-Vi' in the firmware's setup, and reboot"
         return f"enable 'VT-d' in the firmware's setup, add intel_iommu=on to {grub}"
 
@@ -115,7 +116,7 @@ class Sysfs:
 
     def override(self, address: str) -> str:
         """Returns the only driver that may take a function, or "" if any driver may."""
-        return text(self._pci / "devices" / address / "driver_override").replace("(null)", "")
+        return value_in(self._pci / "devices" / address / "driver_override").replace("(null)", "")
 
     async def load_vfio(self) -> None:
         """Load VFIO's kernel modules unless they are there. Raises ``GuestError``."""
@@ -144,9 +145,9 @@ class Sysfs:
         return [
             MediatedType(
                 folder.name,
-                int(text(folder / "available_instances") or 0),
-                text(folder / "name"),
-                text(folder / "description"),
+                int(value_in(folder / "available_instances") or 0),
+                value_in(folder / "name"),
+                value_in(folder / "description"),
             )
             for folder in children(self._pci / "devices" / address / "mdev_supported_types")
         ]
@@ -168,9 +169,9 @@ class Sysfs:
     def usb_ids(self) -> dict[str, str]:
         """Returns ``VENDOR:PRODUCT`` of the device on each USB port."""
         return {
-            folder.name: f"{vendor}:{text(folder / 'idProduct')}".lower()
+            folder.name: f"{vendor}:{value_in(folder / 'idProduct')}".lower()
             for folder in children(self.root / "sys/bus/usb/devices")
-            if (vendor := text(folder / "idVendor")) and folder.name[0].isdigit()
+            if (vendor := value_in(folder / "idVendor")) and folder.name[0].isdigit()
         }
 
     def usb_folder(self, port: str) -> Path:
@@ -190,7 +191,7 @@ class Sysfs:
 
     async def deactivate(self, folder: Path) -> None:
         """Stop the RAID or logical volume with this folder in sysfs. The kernel refuses one that is open."""
-        if name := text(folder / "dm/name"):
+        if name := value_in(folder / "dm/name"):
             await self._run(("dmsetup", "remove", "--retry", name), "", f"{name} can't be deactivated")
         elif (state := folder / "md/array_state").exists():
             await self.write(state, "clear")  # as 'mdadm --stop' (admin-guide/md.rst)
@@ -209,14 +210,6 @@ class Sysfs:
         if result.status:
             reason = result.errors.rpartition(": ")[2]
             raise GuestError(f"{failure} ({reason}); see 'dmesg'")
-
-
-def text(path: Path) -> str:
-    """Returns the text of a file in sysfs or /proc, or "" if it can't be read."""
-    try:
-        return path.read_text(errors="replace").strip()
-    except OSError:
-        return ""
 
 
 def children(folder: Path) -> list[Path]:

@@ -10,10 +10,11 @@ import socket
 from collections.abc import Callable
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
 from kvorum.guests.obstacles import Unavailable
 from kvorum.vm.passthrough.mappings import Entry
 from kvorum.vm.passthrough.model import Absent
-from kvorum.vm.passthrough.sysfs import Sysfs, text
+from kvorum.vm.passthrough.sysfs import Sysfs
 
 _HUB_CLASS = "09"
 _EVENT_BYTES = 8192
@@ -42,7 +43,7 @@ def find(sysfs: Sysfs, wanted: Entry, mapping: str = "") -> str:
             else f"choose one by its port: {', '.join(f'host={port}' for port in ports)}"
         )
         raise Unavailable(f"node '{node}' has several USB devices {wanted.ids}", remedy)
-    if ports and text(sysfs.usb_folder(ports[0]) / "bDeviceClass") == _HUB_CLASS:
+    if ports and value_in(sysfs.usb_folder(ports[0]) / "bDeviceClass") == _HUB_CLASS:
         # Taking a hub would cut off the devices behind it, which the node or other guests may have.
         raise Absent(f"USB port {ports[0]} of node '{node}' has a hub", "choose a device behind the hub")
     if ports:
@@ -65,7 +66,7 @@ def find(sysfs: Sysfs, wanted: Entry, mapping: str = "") -> str:
 
 def device_file(sysfs: Sysfs, port: str) -> Path:
     """Returns a device's file, such as /dev/bus/usb/002/007. Each replug gives the device another one."""
-    bus, number = (text(sysfs.usb_folder(port) / name) for name in ("busnum", "devnum"))
+    bus, number = (value_in(sysfs.usb_folder(port) / name) for name in ("busnum", "devnum"))
     return sysfs.root / "dev/bus/usb" / bus.zfill(3) / number.zfill(3)
 
 

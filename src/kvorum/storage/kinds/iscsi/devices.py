@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core.small_files import value_in
+
 ROOT = Path("/")
 _SECTOR_BYTES = 512
 
@@ -85,8 +87,8 @@ def sessions(target: str) -> list[Session]:
     """Returns this node's sessions with a target."""
     found = []
     for folder in sorted((ROOT / "sys/class/iscsi_session").glob("session*")):
-        if _text(folder / "targetname").lower() == target.lower():
-            is_up = _text(folder / "state") == "LOGGED_IN"
+        if value_in(folder / "targetname").lower() == target.lower():
+            is_up = value_in(folder / "state") == "LOGGED_IN"
             disks: list[Device] = []
             with contextlib.suppress(OSError):  # the session has just ended
                 disks = [_device(disk, is_up) for disk in sorted(folder.glob("device/target*/*/block/sd*"))]
@@ -96,12 +98,12 @@ def sessions(target: str) -> list[Session]:
 
 def size_bytes(device: str) -> int:
     """Returns the size of a block device, such as ``dm-3``, or 0 if it is gone."""
-    return int(_text(ROOT / "sys/class/block" / device / "size") or 0) * _SECTOR_BYTES
+    return int(value_in(ROOT / "sys/class/block" / device / "size") or 0) * _SECTOR_BYTES
 
 
 def map_name(device: str) -> str:
     """Returns the name that multipath-tools has for a device such as ``dm-3``."""
-    return _text(ROOT / "sys/class/block" / device / "dm/name")
+    return value_in(ROOT / "sys/class/block" / device / "dm/name")
 
 
 def has_multipathd() -> bool:
@@ -115,22 +117,15 @@ def link(wwid: str) -> Path:
 
 
 def _device(disk: Path, session_is_up: bool) -> Device:
-    scsi, record = disk.parent.parent, _text(ROOT / f"run/udev/data/b{_text(disk / 'dev')}")
+    scsi, record = disk.parent.parent, value_in(ROOT / f"run/udev/data/b{value_in(disk / 'dev')}")
     udev = dict(line[2:].partition("=")[::2] for line in record.splitlines() if line.startswith("E:"))
-    holders = (each for each in disk.glob("holders/*") if _text(each / "dm/uuid").startswith("mpath-"))
+    holders = (each for each in disk.glob("holders/*") if value_in(each / "dm/uuid").startswith("mpath-"))
     return Device(
         name=disk.name,
         address=".".join(scsi.name.split(":")[1:]),
         wwid=udev.get("ID_SERIAL", ""),
         size_bytes=size_bytes(disk.name),
-        is_up=session_is_up and _text(scsi / "state") == "running",
+        is_up=session_is_up and value_in(scsi / "state") == "running",
         awaits_multipath=udev.get("DM_MULTIPATH_DEVICE_PATH", "0") != "0",
         multipath=next((holder.name for holder in holders), ""),
     )
-
-
-def _text(file: Path) -> str:
-    try:
-        return file.read_text(errors="replace").strip()
-    except OSError:
-        return ""
