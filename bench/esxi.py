@@ -31,8 +31,8 @@ import esxi_host
 from imports_world import World
 from sample_vmware import MIB, descriptor, drive, scattered, vmx_text, write_disk, write_snapshot
 
-from kvorum.storage import make_durable
 from kvorum.storage.images.direct_io import supports_direct_io
+from kvorum.storage.images.operations import make_durable
 
 
 def write_vm(vmx: Path, gib: int) -> None:

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from kvorum.cluster.links.changer import Relinker
 from kvorum.core.errors import Unreachable
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Peers
 from kvorum.store import Expect, Member, Membership, Operation, Store
 from kvorum.store.memory import MemoryStore

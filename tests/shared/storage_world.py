@@ -9,7 +9,8 @@ from stand_ins import Lines
 
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
-from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.storage import Storages
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.store.memory import MemoryStore
 
 ROUTER = Router.generated()

@@ -54,7 +54,8 @@ from kvorum.core.features import (
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.registry import missing_folders, owners
 from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.daemons import agent, watchdog_devices

@@ -10,20 +10,12 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import (
-    Capabilities,
-    NoVolume,
-    SnapshotBy,
-    Source,
-    StorageError,
-    StorageStatus,
-    Volume,
-    names,
-)
+from kvorum.storage import Source, StorageError, Volume, names
 from kvorum.storage.activated import ActivatedStorage
 from kvorum.storage.disks import numbers
+from kvorum.storage.errors import NoVolume
 from kvorum.storage.kind import NodeResources
-from kvorum.storage.model import Setting
+from kvorum.storage.model import Capabilities, Setting, SnapshotBy, StorageStatus
 from kvorum.storage.roles.snapshots import Snapshots
 
 _NAME = re.compile(r"vm-\d+-[\w-]+")

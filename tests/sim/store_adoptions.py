@@ -10,8 +10,8 @@ from store_clients import Checks, Clients, HeldLease
 from store_nodes import Node
 from store_world import World
 
-from kvorum.store.protocol import Adopt, Answer, Outcome
 from kvorum.store.protocol.epochs import epoch_of
+from kvorum.store.protocol.events import Adopt, Answer, Outcome
 from kvorum.store.tree import Tree
 
 

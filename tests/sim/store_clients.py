@@ -10,7 +10,7 @@ from store_corosync import T_SECONDS
 from store_nodes import LEASE_SECONDS, SHARED, Node, text_of
 
 from kvorum.store import Expect, Write
-from kvorum.store.protocol import Answer, Cancel, Claim, Outcome, Record, Request, RequestOverdue
+from kvorum.store.protocol.events import Answer, Cancel, Claim, Outcome, Record, Request, RequestOverdue
 from kvorum.store.protocol.view_change import Phase
 from kvorum.store.tree import Tree
 

@@ -20,7 +20,9 @@ from typing import TYPE_CHECKING
 
 from store_nodes import Arrival, Node
 
-from kvorum.store.protocol import PAUSE_SECONDS, Ballot, BallotChanged, Deliver, MembersChanged
+from kvorum.store.protocol.events import BallotChanged, Deliver, MembersChanged
+from kvorum.store.protocol.messages import Ballot
+from kvorum.store.protocol.stall import PAUSE_SECONDS
 
 if TYPE_CHECKING:
     from store_world import World

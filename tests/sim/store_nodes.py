@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 
 from kvorum.store import File
 from kvorum.store.disk.database import apply_record
-from kvorum.store.protocol import (
+from kvorum.store.protocol.entries import Stored
+from kvorum.store.protocol.events import (
     Answer,
-    Ballot,
     BallotChanged,
     Changed,
     Clock,
@@ -35,16 +35,16 @@ from kvorum.store.protocol import (
     Persist,
     Record,
     Rejoin,
-    Replica,
     SendDatagram,
     SetPeers,
     StartTimer,
     StatusChanged,
-    Stored,
     TimerExpired,
     Withdraw,
 )
 from kvorum.store.protocol.leases import Leases
+from kvorum.store.protocol.messages import Ballot
+from kvorum.store.protocol.replica import Replica
 from kvorum.store.tree import Tree
 
 if TYPE_CHECKING:

@@ -24,7 +24,8 @@ from store_corosync import D_SECONDS, SETTLE_SECONDS, QDevice
 from store_nodes import Node
 from store_world import World
 
-from kvorum.store.protocol import Ballot, BallotChanged, MembersChanged
+from kvorum.store.protocol.events import BallotChanged, MembersChanged
+from kvorum.store.protocol.messages import Ballot
 
 Ring = tuple[int, int]
 

@@ -22,7 +22,8 @@ from store_corosync import Corosync, QDevice
 from store_nodes import Drivers, Node
 from store_world_faults import Faults
 
-from kvorum.store.protocol import Ballot, Wire
+from kvorum.store.protocol.messages import Ballot
+from kvorum.store.protocol.wire import Wire
 
 STEPS = 400
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from store_nodes import Node
 
-from kvorum.store.protocol import Clock, Outcome
+from kvorum.store.protocol.events import Clock, Outcome
 
 if TYPE_CHECKING:
     from store_world import World

@@ -10,7 +10,8 @@ import store_adoptions
 from depth import SOAK
 from store_adoptions import Adoptions
 
-from kvorum.store.protocol import Adopt, Outcome, epochs
+from kvorum.store.protocol import epochs
+from kvorum.store.protocol.events import Adopt, Outcome
 from kvorum.store.protocol.outbox import Outbox
 
 SEEDS = 10_000 if SOAK else 90

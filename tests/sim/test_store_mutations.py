@@ -14,10 +14,12 @@ import pytest
 import store_world as world
 from msgspec.structs import replace
 
-from kvorum.store.protocol import Clock, Replica, messages, views
+from kvorum.store.protocol import messages, views
 from kvorum.store.protocol.acks import PendingAcks, Recipients
 from kvorum.store.protocol.datagram_sequencer import DatagramSequencer
+from kvorum.store.protocol.events import Clock
 from kvorum.store.protocol.leases import Leases
+from kvorum.store.protocol.replica import Replica
 from kvorum.store.protocol.replication import Replication
 from kvorum.store.protocol.requests import Requests
 from kvorum.store.protocol.sequence_buffer import RetainedMessage, SequenceBuffer

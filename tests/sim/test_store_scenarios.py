@@ -8,7 +8,8 @@ from store_clients import ClientRequest, to_operation
 from store_world import World
 
 from kvorum.store import Write
-from kvorum.store.protocol import Answer, BallotChanged, Clock, Moved, Outcome, Replica, Request
+from kvorum.store.protocol.events import Answer, BallotChanged, Clock, Moved, Outcome, Request
+from kvorum.store.protocol.replica import Replica
 
 
 def three_nodes() -> World:

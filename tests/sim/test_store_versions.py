@@ -12,8 +12,9 @@ import pytest
 from store_nodes import Node
 from store_world import World
 
-from kvorum.store.protocol import Outcome, Wire, messages
-from kvorum.store.protocol.wire import FORMATS, Format
+from kvorum.store.protocol import messages
+from kvorum.store.protocol.events import Outcome
+from kvorum.store.protocol.wire import FORMATS, Format, Wire
 
 OLD, NEW, NEWER, NEWEST = (3, 3), (3, 4), (4, 5), (5, 6)
 Package = tuple[int, int]

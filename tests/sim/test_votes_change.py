@@ -27,7 +27,8 @@ from kvorum.cluster.config.rollback import (
     decide,
     prepare_rollback,
 )
-from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, judge
+from kvorum.corosync.configuration import new_cluster
 
 CHANGES = [
     ((1, 1), (2, 1)),

@@ -23,21 +23,10 @@ from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NodeVersion, NodeVersions, parse_version_file, version_file_path
 from kvorum.core.paths import Paths, node_paths
-from kvorum.corosync import (
-    QDEVICE_NODEID,
-    Cfg,
-    Cmap,
-    CorosyncGone,
-    CorosyncNotFound,
-    Flag,
-    NodeState,
-    Quorum,
-    RingId,
-    Value,
-    VoteInfo,
-    Votequorum,
-)
+from kvorum.corosync import Cfg, Cmap, CorosyncGone, CorosyncNotFound, Flag, Quorum, RingId, Votequorum
+from kvorum.corosync.cmap import Value
 from kvorum.corosync.connection import connected
+from kvorum.corosync.votequorum import QDEVICE_NODEID, NodeState, VoteInfo
 
 STORE_S = 1.0
 """Seconds to wait for the store."""

@@ -8,74 +8,44 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.first_use import lazy_getattr
 from kvorum.corosync.cfg import Cfg
-from kvorum.corosync.cmap import Cmap, Kind, Map, Value
-from kvorum.corosync.cpg import Address, Cpg, Departure, Reason, RingId
-from kvorum.corosync.errors import (
-    CorosyncBusy,
-    CorosyncDenied,
-    CorosyncError,
-    CorosyncGone,
-    CorosyncMissing,
-    CorosyncNotFound,
-)
-from kvorum.corosync.handle import open_with_retry
+from kvorum.corosync.cmap import Cmap
+from kvorum.corosync.cpg import RingId
+from kvorum.corosync.errors import CorosyncBusy, CorosyncError, CorosyncGone, CorosyncNotFound
 from kvorum.corosync.quorum import Quorum
-from kvorum.corosync.votequorum import QDEVICE_NODEID, Flag, NodeState, VoteInfo, Votequorum
+from kvorum.corosync.votequorum import Flag, Votequorum
 
 if TYPE_CHECKING:
-    from kvorum.corosync.configuration import (
-        MAX_LINKS,
-        Configuration,
-        ConfiguredDevice,
-        ConfiguredNode,
-        new_cluster,
-    )
+    from kvorum.corosync.configuration import MAX_LINKS, Configuration, ConfiguredNode
     from kvorum.corosync.document import DocumentError, Section
-    from kvorum.corosync.judgement import Judgement, judge
+    from kvorum.corosync.judgement import judge
     from kvorum.corosync.running import Running
 
 __all__ = [
     "MAX_LINKS",
-    "QDEVICE_NODEID",
-    "Address",
     "Cfg",
     "Cmap",
     "Configuration",
-    "ConfiguredDevice",
     "ConfiguredNode",
     "CorosyncBusy",
-    "CorosyncDenied",
     "CorosyncError",
     "CorosyncGone",
-    "CorosyncMissing",
     "CorosyncNotFound",
-    "Cpg",
-    "Departure",
     "DocumentError",
     "Flag",
-    "Judgement",
-    "Kind",
-    "Map",
-    "NodeState",
     "Quorum",
-    "Reason",
     "RingId",
     "Running",
     "Section",
-    "Value",
-    "VoteInfo",
     "Votequorum",
     "judge",
-    "new_cluster",
-    "open_with_retry",
 ]
 
 __getattr__ = lazy_getattr(
     __name__,
     {
-        "configuration": "MAX_LINKS Configuration ConfiguredDevice ConfiguredNode new_cluster",
+        "configuration": "MAX_LINKS Configuration ConfiguredNode",
         "document": "DocumentError Section",
-        "judgement": "Judgement judge",
+        "judgement": "judge",
         "running": "Running",
     },
 )

@@ -29,7 +29,7 @@ from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.vm_config import Machine
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
-from kvorum.storage import snapshot_name
+from kvorum.storage.model import snapshot_name
 
 _HIBERNATION = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 

@@ -1,6 +1,6 @@
 """Declares API methods, and derives routing, validation, permission checks and OpenAPI from them."""
 
-from kvorum.interface.caller import NOBODY, Auditor, Caller, NoAudit, NoTasks, TaskStarter
+from kvorum.interface.caller import NOBODY, Auditor, Caller, NoAudit, NoTasks
 from kvorum.interface.declare import (
     Authority,
     Boolean,
@@ -25,7 +25,7 @@ from kvorum.interface.declare import (
     declared,
     method,
 )
-from kvorum.interface.decode import Decoder, Pairs, read_form, read_json
+from kvorum.interface.decode import Pairs, read_form, read_json
 from kvorum.interface.encode import (
     Download,
     Encoded,
@@ -38,7 +38,7 @@ from kvorum.interface.encode import (
 from kvorum.interface.formats import Schedule, SchemaPattern, TextList, list_of, split_list
 from kvorum.interface.on_behalf import OnBehalf, on_behalf_of
 from kvorum.interface.peers import Peers
-from kvorum.interface.permission import ALLOCATES, ROOT, authorise
+from kvorum.interface.permission import ROOT
 from kvorum.interface.requirements import (
     AllOf,
     AnyOf,
@@ -55,10 +55,9 @@ from kvorum.interface.requirements import (
     UserPrivilege,
 )
 from kvorum.interface.result_schema import Beside, Fields, Opaque
-from kvorum.interface.router import Listing, Match, Route, Router, Trait
+from kvorum.interface.router import Match, Route, Router, Trait
 
 __all__ = [
-    "ALLOCATES",
     "NOBODY",
     "ROOT",
     "AllOf",
@@ -71,14 +70,12 @@ __all__ = [
     "Caller",
     "Command",
     "Context",
-    "Decoder",
     "Detached",
     "Download",
     "Encoded",
     "Fields",
     "GroupsGiven",
     "Identity",
-    "Listing",
     "LoggedIn",
     "Match",
     "Method",
@@ -107,7 +104,6 @@ __all__ = [
     "Services",
     "StorageName",
     "TaskLog",
-    "TaskStarter",
     "TextList",
     "Trait",
     "Upload",
@@ -118,7 +114,6 @@ __all__ = [
     "WebSocketHandler",
     "Where",
     "Work",
-    "authorise",
     "declared",
     "list_of",
     "method",

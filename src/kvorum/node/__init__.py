@@ -1,5 +1,1 @@
 """Reports this node's state, and combines all nodes' reports into the API's lists of nodes and guests."""
-
-from kvorum.node.record import NodeRecord
-
-__all__ = ["NodeRecord"]

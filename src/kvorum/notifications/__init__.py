@@ -12,6 +12,8 @@ Some events, such as a lost node, concern the whole cluster. The class ``Conditi
 node reports such an event.
 """
 
-from kvorum.notifications.model import Event, Notification, Severity
+from kvorum.notifications.model import Event
 
-__all__ = ["Event", "Notification", "Severity"]
+__all__ = [
+    "Event",
+]

@@ -15,8 +15,9 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit import target_storage
 from kvorum.interface import Context
-from kvorum.storage import StorageConfig, Storages, UsedStorage
-from kvorum.storage import rate_kib_s as rate_of
+from kvorum.storage import StorageConfig, Storages
+from kvorum.storage.bandwidth import UsedStorage
+from kvorum.storage.bandwidth import rate_kib_s as rate_of
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 

@@ -128,9 +128,10 @@ from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks
 from kvorum.server.components import COMPONENTS
 from kvorum.server.machine import Machine
 from kvorum.server.peers import NodePeers
-from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.storage import Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.claims import Claimant
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles

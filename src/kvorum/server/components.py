@@ -39,7 +39,7 @@ from kvorum.operations.point_in_time.operations import possible_drives
 from kvorum.operations.vm.importing.partial import PartialCopies
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.server.activation import Base, Component, Components, Part, together
-from kvorum.storage import IncompleteVolumes
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.registry import KINDS
 
 if TYPE_CHECKING:

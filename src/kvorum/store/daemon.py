@@ -28,7 +28,7 @@ from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.group.group import Group, LocalGroup
 from kvorum.store.group.membership import MembershipSource, read_nodes
 from kvorum.store.ipc.server import Server
-from kvorum.store.protocol import Ballot
+from kvorum.store.protocol.messages import Ballot
 from kvorum.store.rename_marker import RENAMING, listed_name
 from kvorum.store.replica_driver import ReplicaDriver
 from kvorum.store.tuning.without_trio import without_trio

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import Conflict
 from kvorum.store.api import Change, Delete, Expect, Operation, Write
-from kvorum.store.protocol import Changed, Published, Status, StatusChanged
+from kvorum.store.protocol.events import Changed, Published, Status, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 
 LOCK_SECONDS = 120.0

@@ -23,10 +23,9 @@ from kvorum.store.disk.database import load
 from kvorum.store.disk.disk import Disk
 from kvorum.store.group.group import Group, LocalGroup
 from kvorum.store.names import check_operations
-from kvorum.store.protocol import (
+from kvorum.store.protocol.events import (
     Adopt,
     Answer,
-    Ballot,
     BallotChanged,
     Cancel,
     Changed,
@@ -37,7 +36,6 @@ from kvorum.store.protocol import (
     DiskSynced,
     Effect,
     Event,
-    Lease,
     LeaseTaken,
     Leave,
     Left,
@@ -49,7 +47,6 @@ from kvorum.store.protocol import (
     Published,
     PublishLocal,
     Rejoin,
-    Replica,
     Request,
     RequestOverdue,
     SendDatagram,
@@ -58,9 +55,11 @@ from kvorum.store.protocol import (
     Status,
     StatusChanged,
     TimerExpired,
-    Wire,
     Withdraw,
 )
+from kvorum.store.protocol.messages import Ballot, Lease
+from kvorum.store.protocol.replica import Replica
+from kvorum.store.protocol.wire import Wire
 from kvorum.store.published_values import RENEWAL, PublishedValues
 from kvorum.store.tree import Tree, TreeConflict
 

@@ -41,9 +41,10 @@ from kvorum.operations.migration.source import Migration, Services
 from kvorum.operations.vm.change import Changes
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.qemu.process import Identity
-from kvorum.storage import Storages, inspect, mounts, opened
+from kvorum.storage import Storages, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
+from kvorum.storage.images.inspection import inspect
 from kvorum.storage.kinds.network import directory
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots

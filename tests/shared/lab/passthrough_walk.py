@@ -14,6 +14,7 @@ import guests_world
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
+from kvorum.core.small_files import value_in
 from kvorum.lifecycle.vm import usb_watch
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.qemu import inquiry
@@ -235,7 +236,7 @@ class UsbWalk(Walk):
     def __init__(self, node: guests_world.Node) -> None:
         super().__init__(node)
         ports = Path("/sys/class/virtio-ports").iterdir()
-        (port,) = (each.name for each in ports if sysfs.text(each / "name") == "monitor")
+        (port,) = (each.name for each in ports if value_in(each / "name") == "monitor")
         self._monitor = os.open(f"/dev/{port}", os.O_RDWR)
         self._watch = asyncio.create_task(usb_watch.UsbWatch(node.manager).run())
 

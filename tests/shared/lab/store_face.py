@@ -19,7 +19,7 @@ from pathlib import Path
 from kvorum.core.paths import Paths
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
-from kvorum.store.protocol import Left, MembersChanged
+from kvorum.store.protocol.events import Left, MembersChanged
 from kvorum.store.replica_driver import ReplicaDriver
 
 END = "the-end-of-the-test"

@@ -9,23 +9,19 @@ import corosync_ring as rings
 import pytest
 
 from kvorum.corosync import (
-    Address,
     Cfg,
     Cmap,
     CorosyncBusy,
     CorosyncError,
     CorosyncGone,
     CorosyncNotFound,
-    Cpg,
-    Departure,
     Flag,
-    Kind,
-    Map,
     Quorum,
-    Reason,
     RingId,
     Votequorum,
 )
+from kvorum.corosync.cmap import Kind, Map
+from kvorum.corosync.cpg import Address, Cpg, Departure, Reason
 
 pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable())
 

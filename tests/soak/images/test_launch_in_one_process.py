@@ -27,8 +27,9 @@ from kvorum.interface import Context, Identity, Work
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.vm.images import downloads
 from kvorum.operations.vm.images.launch import Launcher
-from kvorum.storage import NoSpace, StorageStatus
+from kvorum.storage import NoSpace
 from kvorum.storage.kinds.zfspool import storage as zfspool
+from kvorum.storage.model import StorageStatus
 
 METHODS = {f"{method.verb} {method.path}": method for method in all_methods()}
 LAUNCH, IMAGES = "/kvorum/nodes/{node}/launch", "/kvorum/nodes/{node}/vm-images"

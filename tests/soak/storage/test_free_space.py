@@ -17,7 +17,8 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.operations.migration.history_sender import HistorySender
 from kvorum.qemu import seeding
-from kvorum.storage import Source, StorageStatus
+from kvorum.storage import Source
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.storages import STATUS_DEADLINE_S
 
 LIVE = {"target": "n2", "online": 1, "with-local-disks": 1}

@@ -19,7 +19,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.store import StoreClient, set_aside
 from kvorum.store.daemon import running_store
-from kvorum.store.protocol import Ballot
+from kvorum.store.protocol.messages import Ballot
 from kvorum.store.replica_driver import ReplicaDriver
 
 pytestmark = pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-")

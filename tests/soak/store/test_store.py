@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
-from kvorum.store.protocol import Clock
+from kvorum.store.protocol.events import Clock
 from kvorum.store.replica_driver import ReplicaDriver
 
 needs_ring = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable() or "-")

@@ -17,7 +17,8 @@ from kvorum.operations.disk_move.reassign import Reassigner, Reassignment, check
 from kvorum.operations.disk_move.rescan import Rescan, rescanned
 from kvorum.operations.vm.change import Changes, ConfigChange
 from kvorum.operations.volumes.unfinished import Unfinished
-from kvorum.storage import IncompleteVolumes, StorageError, Volume
+from kvorum.storage import StorageError, Volume
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = needs_qemu

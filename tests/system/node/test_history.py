@@ -15,9 +15,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.facts import Sampler
-from kvorum.node.history import GUEST, NODE, STORAGE, TIMEFRAMES, Databases, Recorder, Schema
+from kvorum.node.history import GUEST, NODE, STORAGE, Databases, Recorder, Schema
 from kvorum.node.history.recorder import pause_s
 from kvorum.node.history.samples import guest_sample, line, pressure
+from kvorum.node.history.schema import TIMEFRAMES
 from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store.memory import MemoryStore

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.features import OLDEST_PEER, Advertised, render_version_file, version_file_path
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.ha.manager import status_file
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.settings.changes import COMMANDS

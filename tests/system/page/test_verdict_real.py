@@ -19,7 +19,8 @@ from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import Storages, Verification
+from kvorum.storage import Storages
+from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups
 
 pytestmark = pytest.mark.timeout(400)

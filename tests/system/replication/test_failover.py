@@ -39,7 +39,8 @@ from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import StorageError, UnreadableImage
+from kvorum.storage import StorageError
+from kvorum.storage.errors import UnreadableImage
 from kvorum.storage.images import qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory
 

@@ -13,10 +13,11 @@ import pytest
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageError, Verification
+from kvorum.storage import NotADiskImage, StorageError
 from kvorum.storage.images import operations
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import entry_of
+from kvorum.storage.model import Verification
 
 pytestmark = needs_qemu
 

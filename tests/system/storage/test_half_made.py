@@ -21,8 +21,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
-from kvorum.storage import IncompleteVolumes, StorageError, Storages, arrival
+from kvorum.storage import StorageError, Storages, arrival
 from kvorum.storage.arrival import IncomingFile
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.images import disk_files, operations
 from kvorum.storage.methods import volumes
 from kvorum.store.memory import MemoryStore

@@ -13,10 +13,11 @@ from storage_api import World
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageError, Verification
+from kvorum.storage import StorageError
 from kvorum.storage.kinds.restic import reader, storage
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.model import Verification
 from kvorum.storage.passwords import put_password
 
 pytestmark = needs_restic

@@ -14,13 +14,14 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.store import Member, Membership, Write
 from kvorum.store.daemon import running_store
 from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY
 from kvorum.store.fuse.filesystem import Filesystem
 from kvorum.store.group.membership import MembershipSource
-from kvorum.store.protocol import Published
+from kvorum.store.protocol.events import Published
 from kvorum.store.replica_driver import ReplicaDriver
 
 CTX: Any = SimpleNamespace(uid=0, gid=0, pid=os.getpid())

@@ -17,8 +17,9 @@ from kvorum.store import StoreClient, Write
 from kvorum.store.daemon import running_store
 from kvorum.store.disk.database import Database
 from kvorum.store.disk.flush import OnDone, ThreadFlusher
-from kvorum.store.protocol import (
-    Ballot,
+from kvorum.store.protocol import stall
+from kvorum.store.protocol.entries import Stored
+from kvorum.store.protocol.events import (
     Clock,
     Deliver,
     DiskRefused,
@@ -29,14 +30,13 @@ from kvorum.store.protocol import (
     Multicast,
     Persist,
     Rejoin,
-    Replica,
     Request,
     StartTimer,
-    Stored,
     TimerExpired,
     Withdraw,
-    stall,
 )
+from kvorum.store.protocol.messages import Ballot
+from kvorum.store.protocol.replica import Replica
 from kvorum.store.protocol.stall import StallDetector
 from kvorum.store.replica_driver import ReplicaDriver
 from kvorum.store.tuning.kernel_flusher import KernelFlusher

@@ -38,8 +38,9 @@ from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import IncompleteVolumes, StorageKind, Storages
+from kvorum.storage import StorageKind, Storages
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.renames import Rename, Renames
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.store import Delete, Write

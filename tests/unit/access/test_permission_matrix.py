@@ -20,18 +20,8 @@ from kvorum.access import AccessAuthority
 from kvorum.access.files.user_cfg import Grant, Group, Role, Token, User, UserConfig
 from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import PermissionDenied
-from kvorum.interface import (
-    ALLOCATES,
-    Caller,
-    Identity,
-    Match,
-    Method,
-    NoAudit,
-    NodeOnly,
-    NoTasks,
-    Route,
-    Services,
-)
+from kvorum.interface import Caller, Identity, Match, Method, NoAudit, NodeOnly, NoTasks, Route, Services
+from kvorum.interface.permission import ALLOCATES
 from kvorum.store.memory import MemoryStore
 
 SCHEMA = {

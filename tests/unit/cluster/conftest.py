@@ -10,7 +10,8 @@ from kvorum.cluster.config.sync import VERSION_KEY
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

@@ -11,7 +11,8 @@ from kvorum.cluster.join.admission import (
     join_refusals,
 )
 from kvorum.cluster.join.link_options import Link, addresses, priorities
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 
 CLEAN = HostFacts("n2", ("10.0.0.2", "10.1.0.2"), False, False, False)
 

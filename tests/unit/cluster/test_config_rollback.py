@@ -17,7 +17,8 @@ from kvorum.cluster.config.rollback import (
     decide,
     prepare_rollback,
 )
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 
 
 def cluster(*votes: int) -> Configuration:

@@ -34,7 +34,8 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import until
-from kvorum.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership

@@ -7,16 +7,18 @@ from pathlib import Path
 import pytest
 from built import Nobody
 
-from kvorum.cluster import ensure_node_files, node_fingerprint, service
+from kvorum.cluster import service
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
 from kvorum.cluster.join.withdrawal import Withdrawal
+from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import SequenceFailed, Unfinished
 from kvorum.core.errors import Conflict, Unreachable
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.passwords import drop_passwords, password_of, put_password

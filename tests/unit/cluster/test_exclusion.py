@@ -10,7 +10,8 @@ from kvorum.cluster import status
 from kvorum.cluster.votes import exclusion
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, CorosyncGone, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, CorosyncGone
+from kvorum.corosync.configuration import new_cluster
 
 CONF = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "198.18.10.1", 1: "fd00::1"}))
 

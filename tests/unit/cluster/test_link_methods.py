@@ -10,7 +10,8 @@ from kvorum.cluster.links.changer import ADDRESSES, CHECK, Relinker
 from kvorum.cluster.methods.link_changes import Addition, LinkRemoval, Move, add_link, remove_link, set_link
 from kvorum.cluster.methods.models import NoCluster
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError, Unreachable
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

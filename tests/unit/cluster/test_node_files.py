@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from stand_ins import Everything
 
 from kvorum.access import Keys
-from kvorum.cluster import ensure_node_files, node_fingerprint
 from kvorum.cluster.join.create_join import Cluster, cluster_on
 from kvorum.cluster.keys import certificates, node_files
 from kvorum.cluster.keys.certificates import (
@@ -22,6 +21,7 @@ from kvorum.cluster.keys.certificates import (
     make_authority,
     make_node,
 )
+from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.service import renew
 from kvorum.core.errors import NoQuorum

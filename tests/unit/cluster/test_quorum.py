@@ -13,8 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.cluster import Explanation, Voter, explain
-from kvorum.cluster.quorum import DEVICE, Device, Rules, Sets, Shape, StoreAccess, has_quorum
+from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreAccess, Voter, explain
+from kvorum.cluster.quorum.losses import Sets
+from kvorum.cluster.quorum.shape import DEVICE, has_quorum
 
 
 def nodes(*votes: int, absent: tuple[int, ...] = ()) -> tuple[Voter, ...]:

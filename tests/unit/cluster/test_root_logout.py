@@ -8,12 +8,13 @@ import pytest
 from built import daemon_in
 
 from kvorum.access import AccessAuthority, Authentication, Keys, sessions
-from kvorum.cluster import ensure_node_files
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import Cluster, join
+from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.steps import leave
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.server import build
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.cluster.quorum import Device, Shape, Voter, quorum_per_partition
+from kvorum.cluster.quorum import Device, Shape, Voter
+from kvorum.cluster.quorum.shape import quorum_per_partition
 from kvorum.store.protocol.messages import Ballot, State
 from kvorum.store.protocol.messages import View as StoreView
 from kvorum.store.protocol.views import judge

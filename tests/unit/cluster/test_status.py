@@ -22,7 +22,8 @@ from kvorum.cluster.status import (
 from kvorum.cluster.watch import counted
 from kvorum.cluster.watch.links import LinkStats
 from kvorum.core.features import Advertised, render_version_file
-from kvorum.corosync import Flag, NodeState, RingId, VoteInfo
+from kvorum.corosync import Flag, RingId
+from kvorum.corosync.votequorum import NodeState, VoteInfo
 
 
 def view(flags: Flag = Flag.QUORATE, *, total: int = 2, device: str = "") -> ClusterView:

@@ -2,7 +2,8 @@
 
 import pytest
 
-from kvorum.corosync import Configuration, ConfiguredNode, DocumentError, judge, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, DocumentError, judge
+from kvorum.corosync.configuration import new_cluster
 
 
 def node(number: int, votes: int = 1) -> ConfiguredNode:

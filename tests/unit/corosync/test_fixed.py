@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, judge
+from kvorum.corosync.configuration import new_cluster
 from kvorum.corosync.fixed import AT_START, LINK_AT_START
 
 OLD = (

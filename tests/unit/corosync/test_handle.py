@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.corosync import CorosyncBusy, CorosyncError, CorosyncGone, CorosyncMissing
-from kvorum.corosync.errors import NAMES, error_of
+from kvorum.corosync import CorosyncBusy, CorosyncError, CorosyncGone
+from kvorum.corosync.errors import NAMES, CorosyncMissing, error_of
 from kvorum.corosync.handle import Handle, open_with_retry
 from kvorum.corosync.native import generate, library
 

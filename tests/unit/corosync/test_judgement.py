@@ -8,7 +8,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode, judge
+from kvorum.corosync.configuration import new_cluster
 
 
 def cluster(*votes: int) -> Configuration:

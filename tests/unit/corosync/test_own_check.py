@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.corosync.own_check import check_with_corosync
 
 GOOD = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text

@@ -14,7 +14,7 @@ from stand_ins import Everything
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Context, Identity
 from kvorum.operations.vm.methods import appliance, configuration
-from kvorum.storage import NotAnAppliance
+from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.methods import appliance as content
 
 pytestmark = needs_qemu

@@ -25,13 +25,13 @@ from kvorum.guests.config.references import own_volumes
 from kvorum.guests.credentials import is_hash
 from kvorum.guests.vm_config import VmConfig
 from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.vm.cloudinit import Cloud, hashed, notices
+from kvorum.vm.cloudinit import hashed, notices
 from kvorum.vm.cloudinit.disc import Disc, disc, read_disc
 from kvorum.vm.cloudinit.documents import delivered, files, generated, meta_data
 from kvorum.vm.cloudinit.drive import CloudInit, pending_rows
 from kvorum.vm.cloudinit.instance import foreign_id, instance_id
 from kvorum.vm.cloudinit.password import without_plain_passwords
-from kvorum.vm.cloudinit.settings import written_settings
+from kvorum.vm.cloudinit.settings import Cloud, written_settings
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ7 admin@example.org"
 TEXT = f"""name: web

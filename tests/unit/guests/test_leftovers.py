@@ -20,7 +20,8 @@ from kvorum.operations.leftovers import Leftovers, strays
 from kvorum.operations.volumes.unfinished import Note
 from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replicas import name_suffix
-from kvorum.storage import IncompleteVolumes, StorageError, Volume
+from kvorum.storage import StorageError, Volume
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.images import disk_files
 
 pytestmark = needs_qemu

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kvorum.guests.fit import Node, Offer
 from kvorum.operations.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.operations.migration.sequence import Do, Outcome, State, begin, step
-from kvorum.storage import StorageStatus
+from kvorum.storage.model import StorageStatus
 
 outcomes = st.lists(st.sampled_from(list(Outcome)), min_size=40, max_size=40)
 

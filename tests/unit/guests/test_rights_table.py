@@ -21,7 +21,8 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Work
-from kvorum.operations.rights import CHECKS, Request, check_rights
+from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights.requests import CHECKS
 
 NEW = 101
 VM, CREATE = "/nodes/{node}/qemu/{vmid}", "POST /nodes/{node}/qemu"

@@ -18,8 +18,8 @@ from kvorum.guests.config import Disk
 from kvorum.qemu import descriptors
 from kvorum.qemu.disks import Drive, fd_set
 from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.storage import Capabilities
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.model import Capabilities
 
 _VM = "/nodes/{node}/qemu/{vmid}"
 

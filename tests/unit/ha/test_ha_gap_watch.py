@@ -10,7 +10,8 @@ from driven_clock import elapse
 
 from kvorum.core import clock
 from kvorum.core.reconciler import running
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.registry import config_path
 from kvorum.ha import closing
 from kvorum.ha.model import Mode

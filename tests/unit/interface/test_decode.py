@@ -6,7 +6,8 @@ from hypothesis import strategies as st
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Boolean, Decoder, NodeName, Parameters, TextList, Vmid, read_form, read_json
+from kvorum.interface import Boolean, NodeName, Parameters, TextList, Vmid, read_form, read_json
+from kvorum.interface.decode import Decoder
 
 
 class Sample(Parameters):

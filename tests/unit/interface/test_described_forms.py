@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Decoder
+from kvorum.interface.decode import Decoder
 
 ASCII = st.characters(min_codepoint=32, max_codepoint=126)
 MOST = 0.5

@@ -16,8 +16,8 @@ from kvorum.interface import (
     RightsOn,
     RootOnly,
     UserPrivilege,
-    authorise,
 )
+from kvorum.interface.permission import authorise
 
 
 class Table:

@@ -3,18 +3,8 @@ import dataclasses
 import pytest
 
 from kvorum.core.errors import NotImplementedHere
-from kvorum.interface import (
-    Anyone,
-    Context,
-    Listing,
-    LoggedIn,
-    Method,
-    NoParameters,
-    Parameters,
-    Route,
-    Router,
-    Where,
-)
+from kvorum.interface import Anyone, Context, LoggedIn, Method, NoParameters, Parameters, Route, Router, Where
+from kvorum.interface.router import Listing
 
 
 async def handler(ctx: Context, p: Parameters) -> None:

@@ -14,8 +14,9 @@ from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.decode import Decoder
-from kvorum.notifications import Notification, webhook
+from kvorum.notifications import webhook
 from kvorum.notifications.methods import endpoints
+from kvorum.notifications.model import Notification
 from kvorum.notifications.notifier import configuration
 from kvorum.store.memory import MemoryStore
 

@@ -14,12 +14,13 @@ from stand_ins import Everything
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.interface import Context, Identity, Services
-from kvorum.notifications import Notification, presets, webhook
+from kvorum.notifications import presets, webhook
 from kvorum.notifications.choosing import Question, answer
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.errors import LoginRefused
 from kvorum.notifications.methods import endpoints
 from kvorum.notifications.methods.presets import NewTarget, add
+from kvorum.notifications.model import Notification
 from kvorum.notifications.notifier import configuration
 from kvorum.notifications.senders import Senders
 from kvorum.store import Member, Membership

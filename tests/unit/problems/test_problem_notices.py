@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.notifications import Notification, wording
+from kvorum.notifications import wording
+from kvorum.notifications.model import Notification
 from kvorum.problems import acknowledgements
 from kvorum.problems.causes import Surroundings, by_cause
 from kvorum.problems.cluster import Entry

@@ -22,7 +22,8 @@ from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import Report, SyncState
-from kvorum.storage import StorageConfig, Verification, Volume
+from kvorum.storage import StorageConfig, Volume
+from kvorum.storage.model import Verification
 from kvorum.store import VALUE_BYTES
 
 DAY = 86400

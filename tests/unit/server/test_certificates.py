@@ -10,7 +10,8 @@ import pytest
 from kvorum.cluster.keys.certificates import Pair, make_node
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.server.certificates import Certificates
 from kvorum.store import Delete, Member, Membership
 from kvorum.store.memory import MemoryStore

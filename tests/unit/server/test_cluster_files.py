@@ -16,7 +16,8 @@ from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.rename.transaction import rename
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.operations.vm.methods import configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store

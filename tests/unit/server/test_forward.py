@@ -5,7 +5,8 @@ import ssl
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.server.forward import NodeForwarder
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

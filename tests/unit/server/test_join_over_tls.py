@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING
 import pytest
 from built import substitute
 
-from kvorum.cluster import node_fingerprint
 from kvorum.cluster.config.sync import VERSION_KEY
 from kvorum.cluster.join.create_join import Cluster as ClusterService
 from kvorum.cluster.join.create_join import cluster_on
 from kvorum.cluster.join.join_token import FILE, Tokens
 from kvorum.cluster.join.peer import INFORMATION, JournaledPeer, RemotePeer
 from kvorum.cluster.join.remote import RemoteNode
+from kvorum.cluster.keys.node_files import node_fingerprint
 from kvorum.core.errors import AuthenticationError, KvorumError
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
 
 if TYPE_CHECKING:

@@ -11,10 +11,11 @@ from aiohttp import web
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import IncompleteVolumes, StorageError, Storages
+from kvorum.storage import StorageError, Storages
 from kvorum.storage.arrival import IncomingFile, destination_of, file_name
 from kvorum.storage.download_rights import is_external_address
 from kvorum.storage.fetch import fetching, query_file_info, redact_url
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store.memory import MemoryStore

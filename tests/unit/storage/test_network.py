@@ -15,15 +15,9 @@ from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import (
-    IncompleteVolumes,
-    StorageConfig,
-    StorageError,
-    StorageKind,
-    Storages,
-    mounts,
-)
+from kvorum.storage import StorageConfig, StorageError, StorageKind, Storages, mounts
 from kvorum.storage.arrival import IncomingFile
+from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
 from kvorum.storage.kinds.network import directory as network

@@ -17,11 +17,11 @@ from storage_api import ROUTER, World
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Identity
-from kvorum.storage import StorageError, Verification, prune
+from kvorum.storage import StorageError, prune
 from kvorum.storage.kinds.pbs import datastore
 from kvorum.storage.kinds.pbs import server as connection
 from kvorum.storage.kinds.pbs.catalog import Label, join_notes, label_in, parse_name, split_notes
-from kvorum.storage.model import Volume
+from kvorum.storage.model import Verification, Volume
 
 AT, NAME = 1773435604, "backup/vm/104/2026-03-13T21:00:04Z"
 CONTENT = "/nodes/n1/storage/pbs/content"

@@ -11,7 +11,8 @@ from stand_ins import Everything, Lines
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.paths import Paths
 from kvorum.interface import Authority, Context, Identity, Services
-from kvorum.storage import StorageConfigError, Storages
+from kvorum.storage import Storages
+from kvorum.storage.errors import StorageConfigError
 from kvorum.storage.methods.prune import PruneParameters, preview, remove
 from kvorum.store.memory import MemoryStore
 

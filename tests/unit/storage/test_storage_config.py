@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.storage import StorageConfig, StorageConfigError, StorageError
+from kvorum.storage import StorageConfig, StorageError
+from kvorum.storage.errors import StorageConfigError
 from kvorum.storage.kinds.registry import entry_of
 
 TEXT = """# the first

@@ -10,8 +10,9 @@ import pytest
 
 from kvorum.core import clock
 from kvorum.core.paths import Paths
-from kvorum.storage import StorageRecord, Storages, StorageStatus, read_records, service, storages
+from kvorum.storage import StorageRecord, Storages, read_records, service, storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.statistics import KEY, collect
 from kvorum.store.memory import MemoryStore
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from sample_vmware import MAC, WINDOWS, drive, vmx_text
 
-from kvorum.storage import NotAnAppliance
+from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.imports.vmware import plan, vmdk, vmx
 from kvorum.vm.vmware import transfer
 

@@ -13,7 +13,7 @@ import pytest
 from kvorum.store import Change, File, set_aside
 from kvorum.store.disk import database, journal
 from kvorum.store.disk.database import Database, load
-from kvorum.store.protocol import Record
+from kvorum.store.protocol.events import Record
 from kvorum.store.set_aside import Differences
 
 OLD = {

@@ -18,7 +18,8 @@ from kvorum.store.disk import checkpointer, database, folder
 from kvorum.store.disk.database import Database, Entry, load
 from kvorum.store.disk.disk import Disk
 from kvorum.store.group.membership import MembershipSource, read_nodes
-from kvorum.store.protocol import Origin, Record, Status, View
+from kvorum.store.protocol.events import Record, Status
+from kvorum.store.protocol.messages import Origin, View
 
 CONFIG = """totem {
   cluster_name: home   # a comment

@@ -9,9 +9,13 @@ from typing import cast
 
 import pytest
 
-from kvorum.corosync import Address, CorosyncDenied, Flag, NodeState, RingId, VoteInfo, Votequorum
+from kvorum.corosync import Flag, RingId, Votequorum
+from kvorum.corosync.cpg import Address
+from kvorum.corosync.errors import CorosyncDenied
+from kvorum.corosync.votequorum import NodeState, VoteInfo
 from kvorum.store.group.corosync import CorosyncGroup
-from kvorum.store.protocol import Ballot, Event, Left, MembersChanged
+from kvorum.store.protocol.events import Event, Left, MembersChanged
+from kvorum.store.protocol.messages import Ballot
 
 BOTH = (Address(1, 100), Address(2, 200))
 ALONE = BOTH[:1]

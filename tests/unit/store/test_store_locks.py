@@ -12,7 +12,7 @@ from kvorum.core.paths import Paths
 from kvorum.store import Change, Delete, MakeDirectory, Rename, locks
 from kvorum.store.daemon import running_store
 from kvorum.store.locks import Locks, is_lock
-from kvorum.store.protocol import Changed, Left, Published, Status, StatusChanged
+from kvorum.store.protocol.events import Changed, Left, Published, Status, StatusChanged
 from kvorum.store.replica_driver import ReplicaDriver
 
 LOCK = "priv/lock/file-user_cfg"

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.store.group.membership import MembershipSource, read_nodes
-from kvorum.store.protocol import Ballot, Status, View
-from kvorum.store.protocol.messages import State, Tag
+from kvorum.store.protocol.events import Status
+from kvorum.store.protocol.messages import Ballot, State, Tag, View
 from kvorum.store.protocol.views import judge
 
 CONFIG = """

@@ -13,27 +13,13 @@ from msgspec.structs import replace
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.store import Delete, Expect, File, MakeDirectory, Rename, Touch, Write
 from kvorum.store.names import check_path, is_hidden, is_private
-from kvorum.store.protocol import (
-    Ballot,
-    Changed,
-    DatagramReceived,
-    Deliver,
-    MembersChanged,
-    Origin,
-    Persist,
-    Record,
-    Replica,
-    Stored,
-    View,
-    Wire,
-    frames,
-    messages,
-    requests,
-    transfer,
-    views,
-)
+from kvorum.store.protocol import frames, messages, requests, transfer, views
 from kvorum.store.protocol.checksums import Checksums, checksum
-from kvorum.store.protocol.wire import FORMATS, Format, UnknownVersion
+from kvorum.store.protocol.entries import Stored
+from kvorum.store.protocol.events import Changed, DatagramReceived, Deliver, MembersChanged, Persist, Record
+from kvorum.store.protocol.messages import Ballot, Origin, View
+from kvorum.store.protocol.replica import Replica
+from kvorum.store.protocol.wire import FORMATS, Format, UnknownVersion, Wire
 from kvorum.store.tree import Tree
 
 TAG = messages.Tag((1, 7), ((1, 10), (2, 20)), 0)

@@ -12,7 +12,7 @@ import pytest
 from kvorum.store import Change, File
 from kvorum.store.disk.database import Database, load
 from kvorum.store.disk.pruning import REVISIONS_PER_FILE
-from kvorum.store.protocol import Record
+from kvorum.store.protocol.events import Record
 
 
 class Past:

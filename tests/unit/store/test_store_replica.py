@@ -9,9 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.store import Expect, Write
-from kvorum.store.protocol import (
+from kvorum.store.protocol import frames, messages, views
+from kvorum.store.protocol.entries import Stored
+from kvorum.store.protocol.events import (
     Answer,
-    Ballot,
     Changed,
     Claim,
     Clock,
@@ -27,17 +28,14 @@ from kvorum.store.protocol import (
     Outcome,
     Persist,
     Rejoin,
-    Replica,
     Request,
     RequestOverdue,
     SendDatagram,
-    Stored,
-    Wire,
     Withdraw,
-    frames,
-    messages,
-    views,
 )
+from kvorum.store.protocol.messages import Ballot
+from kvorum.store.protocol.replica import Replica
+from kvorum.store.protocol.wire import Wire
 
 
 class Three:

@@ -20,7 +20,8 @@ from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
 from kvorum.store.group.group import LocalGroup
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages, server
-from kvorum.store.protocol import Ballot, Changed, DiskSynced
+from kvorum.store.protocol.events import Changed, DiskSynced
+from kvorum.store.protocol.messages import Ballot
 from kvorum.store.replica_driver import ReplicaDriver
 
 

@@ -13,7 +13,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
-from kvorum.store.protocol import Left
+from kvorum.store.protocol.events import Left
 from kvorum.store.published_values import RENEWAL, PublishedValues, renewal
 
 

@@ -25,7 +25,8 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.creation import Creation, Plan
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
-from kvorum.storage import Storages, Verification
+from kvorum.storage import Storages
+from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups
 
 _NAME = "restore-test"

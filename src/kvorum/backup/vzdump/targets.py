@@ -21,7 +21,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, StorageKind, Storages, Verification
+from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.directory.attributes import identity_path, remove_failure_logs
 from kvorum.storage.kinds.pbs.catalog import Label, Name, Snapshot
@@ -29,6 +29,7 @@ from kvorum.storage.kinds.pbs.server import Locked
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
+from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups
 
 MAX_CLOCK_WAIT_S = 5.0

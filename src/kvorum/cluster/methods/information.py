@@ -26,7 +26,9 @@ from kvorum.cluster.methods.models import (
     listed_node,
 )
 from kvorum.cluster.qdevice.guests import guest_at
-from kvorum.cluster.quorum import Caution, Explanation, Sets, StoreAccess, explain
+from kvorum.cluster.quorum import Explanation, StoreAccess, explain
+from kvorum.cluster.quorum.cautions import Caution
+from kvorum.cluster.quorum.losses import Sets
 from kvorum.cluster.status import refused_edits
 from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.cluster.watch import report

@@ -38,7 +38,8 @@ from kvorum.core.errors import (
     ParameterError,
 )
 from kvorum.core.guest_types import GuestType
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import (
     Command,
     Context,

@@ -3,26 +3,17 @@
 Does no I/O.
 """
 
-from kvorum.cluster.quorum.cautions import Caution, cautions
+from kvorum.cluster.quorum.cautions import cautions
 from kvorum.cluster.quorum.explanation import Explanation, StoreAccess, explain
-from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
-from kvorum.cluster.quorum.shape import DEVICE, Device, Rules, Shape, Voter, has_quorum, quorum_per_partition
+from kvorum.cluster.quorum.shape import Device, Rules, Shape, Voter
 
 __all__ = [
-    "DEVICE",
-    "Caution",
-    "Choice",
     "Device",
     "Explanation",
     "Rules",
-    "Sets",
     "Shape",
     "StoreAccess",
     "Voter",
     "cautions",
     "explain",
-    "has_quorum",
-    "losses",
-    "quorum_per_partition",
-    "restoring_sets",
 ]

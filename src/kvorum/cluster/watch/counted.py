@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvorum.cluster.watch.links import Key, LinkStats
-from kvorum.corosync import Cmap, CorosyncNotFound, Map
+from kvorum.corosync import Cmap, CorosyncNotFound
+from kvorum.corosync.cmap import Map
 from kvorum.corosync.connection import connected
 
 

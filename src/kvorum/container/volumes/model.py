@@ -11,8 +11,9 @@ import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import DEFAULT_ID_MAP, IdMap, Mount
-from kvorum.storage import Capabilities, SnapshotBy, StorageKind
+from kvorum.storage import StorageKind
 from kvorum.storage.images.protocol import protocol_of
+from kvorum.storage.model import Capabilities, SnapshotBy
 from kvorum.storage.roles.allocation import Allocation
 
 _USERS = 65_536

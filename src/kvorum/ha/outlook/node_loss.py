@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from kvorum.cluster.quorum import Rules, Shape, has_quorum
+from kvorum.cluster.quorum import Rules, Shape
+from kvorum.cluster.quorum.shape import has_quorum
 from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.ha.agent import Policy

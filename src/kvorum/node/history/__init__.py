@@ -5,6 +5,6 @@ The values are stored in round-robin databases (RRDs) in /run, which are regular
 
 from kvorum.node.history.databases import Databases
 from kvorum.node.history.recorder import Recorder
-from kvorum.node.history.schema import GUEST, NODE, STORAGE, TIMEFRAMES, Schema
+from kvorum.node.history.schema import GUEST, NODE, STORAGE, Schema
 
-__all__ = ["GUEST", "NODE", "STORAGE", "TIMEFRAMES", "Databases", "Recorder", "Schema"]
+__all__ = ["GUEST", "NODE", "STORAGE", "Databases", "Recorder", "Schema"]

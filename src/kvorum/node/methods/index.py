@@ -41,7 +41,7 @@ async def list_nodes(ctx: Context, p: NoParameters) -> list[NodeRow]:
         row if is_allowed(f"/nodes/{row['node']}", "Sys.Audit") else resources.bare_node_row(row)
         for row in resources.node_rows(Snapshot(ctx.store.membership, _nodes(ctx.store), {}, {}))
     ]
-    from kvorum.cluster import node_fingerprint  # the page never needs X.509
+    from kvorum.cluster.keys.node_files import node_fingerprint  # the page never needs X.509
 
     for row in rows:
         if fingerprint := node_fingerprint(ctx.store, str(row["node"])):

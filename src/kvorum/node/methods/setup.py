@@ -10,7 +10,7 @@ from typing import NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.access import objects
-from kvorum.cluster import local_addresses
+from kvorum.cluster.keys.node_files import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
 from kvorum.core.host_files import HostFiles
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method

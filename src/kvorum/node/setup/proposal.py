@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Literal, TypedDict
 
-from kvorum.cluster import default_address
+from kvorum.cluster.keys.node_files import default_address
 from kvorum.node.setup.facts import Disk, Facts, Pool, StorageType
 
 GIB = 1 << 30

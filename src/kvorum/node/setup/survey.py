@@ -9,8 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvorum.cluster import local_addresses
-from kvorum.cluster.keys.node_files import node_fingerprint
+from kvorum.cluster.keys.node_files import local_addresses, node_fingerprint
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType

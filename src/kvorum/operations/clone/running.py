@@ -18,7 +18,7 @@ from kvorum.operations.migration.transfer import cancel_disk_jobs, finish_disks,
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import seeding
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import protocol_options
+from kvorum.storage.images.protocol import protocol_options
 from kvorum.storage.space import Room
 
 

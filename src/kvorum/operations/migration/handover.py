@@ -23,7 +23,7 @@ from kvorum.guests.registry import path_on
 from kvorum.interface import Peers
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.request import Answer, Change, Request
-from kvorum.storage import StorageStatus
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import Statuses, guarded, stopped
 from kvorum.store import Edit, Expect, File, Store, Write, edit_files
 

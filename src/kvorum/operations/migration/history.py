@@ -13,7 +13,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.storage import Capabilities
+from kvorum.storage.model import Capabilities
 
 PRESENT = tree.CURRENT
 """The name of the volume's present state."""

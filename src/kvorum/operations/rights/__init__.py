@@ -7,13 +7,6 @@ An API method describes its request, and never checks a setting or a volume itse
 Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
 """
 
-from kvorum.operations.rights.requests import (
-    CHECKS,
-    MAY_CLONE,
-    Request,
-    check_rights,
-    check_target,
-    kept_for_root,
-)
+from kvorum.operations.rights.requests import MAY_CLONE, Request, check_rights, check_target, kept_for_root
 
-__all__ = ["CHECKS", "MAY_CLONE", "Request", "check_rights", "check_target", "kept_for_root"]
+__all__ = ["MAY_CLONE", "Request", "check_rights", "check_target", "kept_for_root"]

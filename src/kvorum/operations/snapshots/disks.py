@@ -22,7 +22,8 @@ from kvorum.lifecycle.container_runner import disk_host
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu import block_nodes
 from kvorum.qemu.disk_host import DiskHost
-from kvorum.storage import SnapshotBy, StorageKind, Storages
+from kvorum.storage import StorageKind, Storages
+from kvorum.storage.model import SnapshotBy
 from kvorum.storage.roles.snapshots import Snapshots
 
 STORAGE_DEADLINE_S = 30.0

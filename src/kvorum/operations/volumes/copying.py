@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import Progress, Source, Storages
+from kvorum.storage import Source, Storages
 from kvorum.storage.images import operations
+from kvorum.storage.images.operations import Progress
 from kvorum.storage.roles.snapshots import Snapshots
 
 

@@ -27,9 +27,11 @@ from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import VolumeOperation
-from kvorum.storage import Part, StorageKind, Storages, check_importable, convert, names
+from kvorum.storage import StorageKind, Storages, convert, names
 from kvorum.storage.images.formats import Holds
+from kvorum.storage.images.inspection import check_importable
 from kvorum.storage.images.operations import Progress
+from kvorum.storage.model import Part
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need, Room
@@ -334,7 +336,7 @@ async def source_of(storages: Storages, text: str) -> AsyncIterator[Path | Part]
 
     ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
     """
-    from kvorum.storage import part
+    from kvorum.storage.imports.ova import part
 
     if not text.startswith("/"):
         async with storages.import_source(VolumeId.parse(text)) as source:

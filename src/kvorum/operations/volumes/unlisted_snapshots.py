@@ -6,7 +6,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.references import volume_references
-from kvorum.storage import Storages, inspect
+from kvorum.storage import Storages
+from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.snapshots import Snapshots
 
 _OF_REPLICATION = "replica-"

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from kvorum.cluster import default_address, local_addresses
+from kvorum.cluster.keys.node_files import default_address, local_addresses
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.node.host_identity import resolve

@@ -58,7 +58,8 @@ from kvorum.replication.methods.job_list import (
 from kvorum.replication.sync import obstacles, trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
-from kvorum.storage import SnapshotBy, Storages
+from kvorum.storage import Storages
+from kvorum.storage.model import SnapshotBy
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import check_peers, need_feature
 

@@ -18,7 +18,7 @@ from kvorum.core import malloc_trim
 from kvorum.store.disk.database import Database, Entry, journal_path
 from kvorum.store.disk.folder import TEMPORARY_ERRORS, probe_write_error, temporary_copy
 from kvorum.store.disk.journal import allocate
-from kvorum.store.protocol import Record
+from kvorum.store.protocol.events import Record
 
 log = logging.getLogger(__name__)
 

@@ -28,7 +28,9 @@ from kvorum.store import set_aside
 from kvorum.store.api import File
 from kvorum.store.disk import folder, journal
 from kvorum.store.disk.pruning import Pruning
-from kvorum.store.protocol import Origin, Record, Stored, View
+from kvorum.store.protocol.entries import Stored
+from kvorum.store.protocol.events import Record
+from kvorum.store.protocol.messages import Origin, View
 from kvorum.store.tree import Tree
 
 log = logging.getLogger(__name__)

@@ -26,7 +26,7 @@ from kvorum.store.disk.checkpointer import Checkpointer
 from kvorum.store.disk.flush import Flusher
 from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.disk.journal import Journal
-from kvorum.store.protocol import Record
+from kvorum.store.protocol.events import Record
 from kvorum.store.tuning.kernel_flusher import flusher
 
 log = logging.getLogger(__name__)

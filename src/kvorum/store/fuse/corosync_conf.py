@@ -19,7 +19,7 @@ from kvorum.store.api import Operation, Rename, Write
 
 if TYPE_CHECKING:
     from kvorum.store.group.membership import MembershipSource
-    from kvorum.store.protocol import Published
+    from kvorum.store.protocol.events import Published
     from kvorum.store.replica_driver import (
         ReplicaDriver,  # for typing only: other packages import this module just for its constants
     )

@@ -52,7 +52,7 @@ from kvorum.store.fuse.virtual_files import LINKS, VirtualFiles, link_target
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.locks import LOCK_SECONDS, Locks, is_lock
 from kvorum.store.names import check_path, is_hidden
-from kvorum.store.protocol import Changed, Published, StatusChanged
+from kvorum.store.protocol.events import Changed, Published, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 from kvorum.store.tree import MAX_ENTRIES, MAX_TOTAL_BYTES
 

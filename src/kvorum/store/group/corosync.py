@@ -20,21 +20,12 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 from kvorum.core import clock
-from kvorum.corosync import (
-    Address,
-    CorosyncBusy,
-    CorosyncError,
-    CorosyncGone,
-    Cpg,
-    Departure,
-    Flag,
-    Quorum,
-    RingId,
-    Votequorum,
-    open_with_retry,
-)
+from kvorum.corosync import CorosyncBusy, CorosyncError, CorosyncGone, Flag, Quorum, RingId, Votequorum
+from kvorum.corosync.cpg import Address, Cpg, Departure
+from kvorum.corosync.handle import open_with_retry
 from kvorum.store.group.datagrams import PORT, DatagramTransport
-from kvorum.store.protocol import Ballot, DatagramReceived, Deliver, Event, Left, MembersChanged
+from kvorum.store.protocol.events import DatagramReceived, Deliver, Event, Left, MembersChanged
+from kvorum.store.protocol.messages import Ballot
 
 log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from kvorum.store.protocol import Deliver, Event, MembersChanged
+from kvorum.store.protocol.events import Deliver, Event, MembersChanged
 
 
 class Group(Protocol):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from kvorum.store.api import Member, Membership
 
 if TYPE_CHECKING:
-    from kvorum.store.protocol import Status  # only the store uses the state machine
+    from kvorum.store.protocol.events import Status  # only the store uses the state machine
 
 WARNINGS_KEY = "cluster-warnings"
 """The key under which a node publishes its warnings about links and clocks, one per line."""

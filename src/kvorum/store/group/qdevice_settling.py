@@ -22,7 +22,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from kvorum.corosync import Configuration, DocumentError, Section
-from kvorum.store.protocol import PAUSE_SECONDS
+from kvorum.store.protocol.stall import PAUSE_SECONDS
 
 _TOKEN_MS, _COEFFICIENT_MS = 3000, 650
 _DEVICE_MS, _DEVICE_SYNC_MS = 10_000, 30_000

@@ -33,7 +33,7 @@ from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages as stream
 from kvorum.store.ipc.kept_values import KeptValues
 from kvorum.store.names import is_hidden
-from kvorum.store.protocol import Changed, DiskSynced, LeaseTaken, Published, StatusChanged
+from kvorum.store.protocol.events import Changed, DiskSynced, LeaseTaken, Published, StatusChanged
 from kvorum.store.replica_driver import ListenerEvent, ReplicaDriver
 from kvorum.store.viewers import SIGN
 

@@ -21,7 +21,8 @@ from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Delete, Member, Membership

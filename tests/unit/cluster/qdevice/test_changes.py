@@ -20,7 +20,8 @@ from kvorum.cluster.saga import Journal, SequenceFailed, Unfinished
 from kvorum.cluster.service import device_finisher
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Peers
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore

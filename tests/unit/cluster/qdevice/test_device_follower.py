@@ -12,7 +12,8 @@ from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.store import Delete
 from kvorum.store.memory import MemoryStore
 

@@ -23,7 +23,8 @@ from kvorum.cluster.rename.steps import RENAME, Renaming, recover_rename, rename
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
+from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.ha.manager.status_file import FILE, render_status
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.requests.followers import Followers

@@ -30,16 +30,10 @@ from kvorum.interface import TaskLog
 from kvorum.operations.vm.images import releases
 from kvorum.operations.vm.images.catalogue import FILE, Image
 from kvorum.operations.vm.images.releases import Release
-from kvorum.storage import (
-    NoSpace,
-    NotADiskImage,
-    StorageError,
-    StorageStatus,
-    check_complete,
-    check_importable,
-    signatures,
-)
+from kvorum.storage import NoSpace, NotADiskImage, StorageError, signatures
 from kvorum.storage.fetch import fetching, read_whole, redact_url
+from kvorum.storage.images.inspection import check_complete, check_importable
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import shortage
 from kvorum.store import Store
 from kvorum.store.options import cluster_option

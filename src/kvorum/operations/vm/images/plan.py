@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from kvorum.operations.vm.images.catalogue import Image
-from kvorum.storage import Capabilities
+from kvorum.storage.model import Capabilities
 
 DEFAULT_BRIDGE = "vmbr0"
 CLOUDINIT_DRIVE = "scsi1"

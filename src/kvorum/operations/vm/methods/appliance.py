@@ -15,7 +15,8 @@ from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, T
 from kvorum.operations.parameters import VmPath
 from kvorum.operations.vm.methods import configuration
 from kvorum.operations.vm.methods.settings import CreateParameters
-from kvorum.storage import Appliance, Storages, machine_settings, read_appliance
+from kvorum.storage import Storages, machine_settings, read_appliance
+from kvorum.storage.imports.ovf import Appliance
 
 
 class OvfParameters(VmPath):
