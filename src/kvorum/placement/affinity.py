@@ -174,7 +174,7 @@ def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str
             rules_of[sid].append(rule)
     for sid, sid_rules in rules_of.items():
         if len(sid_rules) > 1:
-            names = _names(rule.id for rule in sid_rules)
+            names = ", ".join(rule.id for rule in sid_rules)
             for rule in sid_rules:
                 conflict(rule, f"{sid} has more than one node rule ({names}). Keep one of them.")
     for affinity in (*together, *apart):
@@ -220,7 +220,7 @@ def _together_and_apart(
     for number, (members, rules) in enumerate(partners):
         if number not in opposing:
             continue
-        pair = _names(sorted(opposing[number][0].resources & members)[:2])
+        pair = ", ".join(sorted(opposing[number][0].resources & members)[:2])
         for rule in (*opposing[number], *rules):
             conflict(rule, f"{pair} must run on the same node by one rule and on different nodes by another.")
 
@@ -235,7 +235,7 @@ def _nodes_of_partners(
     for members, rules in partners:
         node_rules = {rule_of[sid].id: rule_of[sid] for sid in members if sid in rule_of}
         if len(node_rules) > 1:
-            names = _names(sorted(node_rules))
+            names = ", ".join(sorted(node_rules))
             involved: list[Rule] = [*node_rules.values(), *rules]
             for other in involved:
                 conflict(other, f"Resources that run together have different node rules ({names}).")
@@ -243,11 +243,9 @@ def _nodes_of_partners(
         strict = [rule_of[sid] for sid in rule.resources if sid in rule_of and rule_of[sid].strict]
         allowed = {node for other in strict for node in other.nodes}
         if len(strict) > len(allowed):
-            reason = f"{len(strict)} resources that are kept apart may only run on {_names(sorted(allowed))}."
+            reason = (
+                f"{len(strict)} resources that are kept apart may only run on {', '.join(sorted(allowed))}."
+            )
             conflict(rule, reason)
             for other in strict:
                 conflict(other, reason)
-
-
-def _names(names: Iterable[str]) -> str:
-    return ", ".join(names)

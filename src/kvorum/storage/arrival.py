@@ -34,7 +34,6 @@ from kvorum.storage.kind import StorageKind
 
 T = TypeVar("T")
 Check = Callable[[], Awaitable[None]]
-ALGORITHMS = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 BATCH_BYTES = 1 << 20
 """The number of incoming bytes that are collected in memory before they are written to the file."""
 

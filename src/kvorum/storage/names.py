@@ -56,12 +56,6 @@ def base_of(volume: VolumeId) -> VolumeId | None:
     return VolumeId(volume.storage, base[0].removesuffix("/")) if base else None
 
 
-def base_owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that owns a linked clone's base volume; ``None`` for other volumes."""
-    base = base_of(volume)
-    return owner(base) if base else None
-
-
 def is_partial_import(name: str) -> bool:
     """Returns whether a volume id or path names the copy that an unfinished import from VMware has made."""
     return bool(re.search(r"[:/]vm-\d+-import-[0-9a-f]{12}(\.\w+)?$", name))

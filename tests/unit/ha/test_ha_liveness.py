@@ -306,4 +306,4 @@ def test_a_node_that_sends_heartbeats_keeps_its_resources_unless_it_runs_none() 
             for node in (n1, n2):
                 for heartbeat in beats:
                     node.receive_beat(heartbeat, now)
-        assert n1.silent("n3", ["n1", "n2"], 5.0) == idle
+        assert n1.judge.silent("n3", ["n1", "n2"], 5.0) == idle

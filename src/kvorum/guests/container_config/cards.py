@@ -90,34 +90,9 @@ class Card:
         return property_string.boolean(self.inside.get("host-managed", "0"))
 
     @property
-    def tag(self) -> int:
-        """The VLAN that the container sees untagged; 0 if none is set."""
-        return self.nic.tag
-
-    @property
-    def trunks(self) -> tuple[tuple[int, int], ...]:
-        """The tagged VLANs, as inclusive ranges of ids."""
-        return self.nic.trunks
-
-    @property
-    def rate_bytes_s(self) -> int:
-        """The bandwidth limit in each direction; 0 for no limit."""
-        return self.nic.rate_bytes_s
-
-    @property
     def mtu(self) -> int:
         """The largest packet in bytes; 0 for the bridge's."""
         return int(self.nic.options.get("mtu", "0"))
-
-    @property
-    def link_down(self) -> bool:
-        """Whether the cable is unplugged."""
-        return self.nic.link_down
-
-    @property
-    def firewall(self) -> bool:
-        """Whether the setting asks for the firewall."""
-        return property_string.boolean(self.nic.options.get("firewall", "0"))
 
 
 def _check_addresses(parts: Mapping[str, str]) -> None:

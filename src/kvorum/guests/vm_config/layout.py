@@ -25,8 +25,3 @@ def moved_in(config: VmConfig) -> VmConfig:
             marked = dict(sorted({**settings, KEY: PVE}.items()))
             document = document.with_section(name, marked, document.section_description(name))
     return config.with_document(document if KEY in document.settings() else document.edit({KEY: PVE}))
-
-
-def is_named(config: VmConfig) -> bool:
-    """Returns whether the guest, one of its snapshots or a pending change has the setting."""
-    return any(KEY in part.settings for part in config.document.parts)

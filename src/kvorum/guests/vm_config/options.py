@@ -44,7 +44,6 @@ OSTYPES = (
     "other", "wxp", "w2k", "w2k3", "w2k8", "wvista",
     "win7", "win8", "win10", "win11", "l24", "l26", "solaris",
 )  # fmt: skip
-MACHINE = r"(pc|pc(-i440fx)?-\d+(\.\d+)+(\+pve\d+)?(\.pxe)?|q35|pc-q35-\d+(\.\d+)+(\+pve\d+)?(\.pxe)?)"
 
 _OPTIONS: dict[str, Option] = {
     **COMMON,

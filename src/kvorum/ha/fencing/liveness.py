@@ -19,7 +19,7 @@ waits for the acknowledgement of an empty transaction.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from kvorum.ha.fencing.ballots import Ballot, Ballots
@@ -214,7 +214,3 @@ class Liveness:
             self._version = version
             return False
         return self.lease.holds(now) and self._proven_gaps == self._gaps
-
-    def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Returns whether ``node`` is outside the quorate partition and counts as lost (``Judge.silent``)."""
-        return node not in members and self.judge.silent(node, members, now)

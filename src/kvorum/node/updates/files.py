@@ -11,13 +11,11 @@ import fcntl
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
-from kvorum.core import durable, lenient
-
-S = TypeVar("S", bound=msgspec.Struct)
+from kvorum.core import durable
 
 
 class Job(msgspec.Struct, frozen=True):
@@ -94,11 +92,6 @@ class Files:
 
 
 DPKG = "dpkg"
-
-
-def load(path: Path, kind: type[S]) -> S | None:
-    """Returns the content of a file, or ``None`` if it is missing or damaged."""
-    return lenient.from_json_file(path, kind)
 
 
 def save(path: Path, value: msgspec.Struct) -> None:

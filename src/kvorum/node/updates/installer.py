@@ -14,12 +14,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-from kvorum.core import durable, programs
+from kvorum.core import durable, lenient, programs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.reconciler import until
 from kvorum.interface import Detached, TaskLog, Work
 from kvorum.node.updates.apt import Apt
-from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
+from kvorum.node.updates.files import DPKG, Files, Installation, Job, save
 from kvorum.node.updates.output import without_logins
 from kvorum.node.updates.package_file import PackageFiles
 from kvorum.tasks.log_file import one_line
@@ -152,11 +152,11 @@ class Installer:
     def _settled(self) -> Installation | None:
         """Returns the state on disk, after recording the end of a worker that is gone. This call blocks."""
         files = self._files
-        state = load(files.state, Installation)
+        state = lenient.from_json_file(files.state, Installation)
         if state is None or state.status != "running":
             return state
         with self._judging, files.locked(wait=False) as worker_is_gone:
-            state = load(files.state, Installation)
+            state = lenient.from_json_file(files.state, Installation)
             if worker_is_gone and state is not None and state.status == "running":
                 unstarted = "the installation did not start; see 'journalctl -u kvorum-updates*' on the node"
                 message = unstarted if files.job.exists() else INTERRUPTED

@@ -17,10 +17,10 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import durable, lenient
 from kvorum.core.errors import KvorumError
 from kvorum.node.updates.apt import Apt
-from kvorum.node.updates.files import load, save
+from kvorum.node.updates.files import save
 
 NAME = "kvorum"
 MAX_BYTES = 512 << 20
@@ -72,7 +72,7 @@ class PackageFiles:
 
     async def waiting(self) -> PackageFile | None:
         """Returns the kept file, unless the node has completely installed that version or a later one."""
-        package = await asyncio.to_thread(load, self._record, PackageFile)
+        package = await asyncio.to_thread(lenient.from_json_file, self._record, PackageFile)
         if package is None or not await asyncio.to_thread(self.path(package).exists):
             return None
         return package if await self.compare(package.version) > 0 else None

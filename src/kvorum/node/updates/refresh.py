@@ -10,11 +10,11 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.core import clock, durable
+from kvorum.core import clock, durable, lenient
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog
 from kvorum.node.updates.apt import Apt
-from kvorum.node.updates.files import load, save
+from kvorum.node.updates.files import save
 from kvorum.node.updates.output import apt_error, without_logins
 from kvorum.node.updates.plan import Change
 
@@ -48,7 +48,7 @@ class Refresher:
 
     async def last(self) -> Refreshed:
         """Returns the outcome of the refreshes so far."""
-        return await asyncio.to_thread(load, self._file, Refreshed) or Refreshed()
+        return await asyncio.to_thread(lenient.from_json_file, self._file, Refreshed) or Refreshed()
 
     async def refresh(self, log: TaskLog, *, quiet: bool) -> str:
         """Refresh the lists. Returns the sentence about a failure, or an empty text."""

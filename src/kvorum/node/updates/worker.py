@@ -18,13 +18,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from kvorum.core import programs
+from kvorum.core import lenient, programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
 from kvorum.core.programs import STDOUT, Ending
 from kvorum.node.updates import space
 from kvorum.node.updates.apt import SIMULATE, UPGRADE, Apt
-from kvorum.node.updates.files import DPKG, Files, Installation, Job, load, save
+from kvorum.node.updates.files import DPKG, Files, Installation, Job, save
 from kvorum.node.updates.output import installation_error
 from kvorum.node.updates.package_file import require_intact
 from kvorum.node.updates.plan import Plan
@@ -193,7 +193,7 @@ def main(folder: Path) -> None:
     signal.signal(signal.SIGTERM, lambda *_: files.pass_gate("the node's shutdown"))
     os.umask(0o022)
     with files.locked(wait=True):
-        job, state = load(files.job, Job), load(files.state, Installation)
+        job, state = lenient.from_json_file(files.job, Job), lenient.from_json_file(files.state, Installation)
         if job is None or state is None:
             return
         files.job.unlink()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
@@ -35,8 +35,6 @@ CONNECT = AllOf(
 
 ``MODIFY`` alone is not enough, because a target makes the nodes connect to another server.
 """
-
-T = TypeVar("T")
 
 
 def _one_line(text: str) -> str:
@@ -100,9 +98,6 @@ class Changed(Parameters):
         max_length=64,
         description="Refuse the change if notifications.cfg no longer has this SHA-1 digest.",
     )
-
-
-Origin = Literal["user-created", "builtin", "modified-builtin"]
 
 
 def settings(p: Parameters) -> tuple[dict[str, str | tuple[str, ...]], set[str]]:

@@ -10,7 +10,6 @@ client's ticket has expired. In both cases, the client may connect again.
 from __future__ import annotations
 
 import asyncio
-import logging
 import secrets
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -33,7 +32,6 @@ from kvorum.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
 if TYPE_CHECKING:
     from kvorum.server.events.sources import Sources
 
-log = logging.getLogger(__name__)
 
 PATH = "/api2/events"
 KEEP_ALIVE_S = 15.0

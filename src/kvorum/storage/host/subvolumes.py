@@ -27,8 +27,6 @@ _GET_FLAGS = 0x80086601
 _SET_FLAGS = 0x40086602
 _NO_COPY_ON_WRITE = 0x00800000
 _EXCHANGE = 2
-_ROOT_INODE = 256
-"""The inode number of the root of every subvolume (btrfs's ``BTRFS_FIRST_FREE_OBJECTID``)."""
 
 
 def is_btrfs(folder: Path) -> bool:
@@ -41,15 +39,6 @@ def is_btrfs(folder: Path) -> bool:
                 return False
             raise
     return True
-
-
-def is_subvolume(path: Path) -> bool:
-    """Returns whether ``path``, which must be on btrfs, is a subvolume."""
-    try:
-        info = path.lstat()
-    except FileNotFoundError:
-        return False
-    return path.is_dir() and info.st_ino == _ROOT_INODE
 
 
 def create(path: Path) -> None:

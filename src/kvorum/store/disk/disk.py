@@ -56,7 +56,6 @@ class Disk:
         """
         self._path = path
         self._on_synced, self._on_failed, self._on_refused = on_synced, on_failed, on_refused
-        self._loop = asyncio.get_running_loop()
         self._checkpointer = Checkpointer(
             path, self._on_checkpointed, self._report_failed, self._report_refused
         )

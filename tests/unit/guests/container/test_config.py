@@ -72,7 +72,12 @@ def test_the_typed_values() -> None:
     bind, device, card = config.mounts["mp10"], config.mounts["mp2"], config.cards["net1"]
     assert (bind.read_only, bind.shared, bind.id_map.outside("g", 33)) == (True, True, 1000)
     assert (device.options, device.passthrough, bool(device.id_map)) == (("noatime", "nodev"), True, False)
-    assert (card.mac, card.tag, card.rate_bytes_s, card.mtu) == ("BC:24:11:00:00:01", 5, 1_500_000, 9000)
+    assert (card.mac, card.nic.tag, card.nic.rate_bytes_s, card.mtu) == (
+        "BC:24:11:00:00:01",
+        5,
+        1_500_000,
+        9000,
+    )
     assert Card.parse(str(card)) == card and str(card).startswith("name=eth1,bridge=vmbr0,hwaddr=BC:")
     assert config.devices == {"dev0": Device("/dev/dri/card0", 0, 44, 0o660, True)}
     assert config.features == Features(nesting=True, mount=("nfs", "cifs"))

@@ -79,16 +79,7 @@ class ExecParameters(VmPath):
     )
 
 
-class RunParameters(VmPath):
-    command: list[str] = Field(
-        min_length=1, description="The program to run in the guest, followed by its arguments."
-    )
-    input_data: str | None = Field(
-        default=None,
-        alias="input-data",
-        max_length=65536,
-        description="The text that the program gets on its standard input.",
-    )
+class RunParameters(ExecParameters):
     timeout: int = Field(
         default=30,
         ge=0,
