@@ -13,7 +13,7 @@ import resource
 import shutil
 import signal
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.guests.gate import Origin
 from kvorum.qemu import block_nodes
 from kvorum.qemu import sync_nodes as nodes
+from kvorum.qemu.dirty_bitmaps import adding
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage import Source
@@ -83,7 +84,7 @@ class Pair:
         await self.world.shared.write("replication.cfg", f"local: 100-0\n\ttarget n2\n{job}\tdisable 1\n")
         await self.node.manager.start(100)
         await self.guest.pause()  # the BIOS has not written yet
-        await self.graph.begin_bitmap(KEYS, BITMAP)
+        await self.begin_bitmap(KEYS, BITMAP)
         await self.guest.resume()
 
     @property
@@ -93,6 +94,17 @@ class Pair:
     @property
     def graph(self) -> Graph:
         return Graph(self.guest, self.node.manager.starter)
+
+    async def begin_bitmap(self, keys: Collection[str], name: str) -> None:
+        """Begin a dirty bitmap on each disk. All writes from before the bitmap have then reached the replica.
+
+        So the bitmap covers all that a snapshot lacks which the target takes afterwards.
+        """
+        async with self.guest.rewiring:
+            disks = await block_nodes.add_switches(self.guest.monitor, keys)
+        await self.guest.monitor.execute(
+            "transaction", {"actions": [adding(disk, name) for disk in disks.values()]}
+        )
 
     async def serve(self) -> ReplicaServer:
         folder = self.world.root / "server"
@@ -415,7 +427,7 @@ async def test_each_kind_of_disk_joins_and_is_released_with_writes_in_flight(pai
             (pair.world.root / key).write_bytes(bytes(4 * MIB))
             pair.replicas[key] = Source(pair.world.root / key, "raw")
     await pair.start(settings=lines)
-    await pair.graph.begin_bitmap(pair.replicas.keys() - {*KEYS}, BITMAP)
+    await pair.begin_bitmap(pair.replicas.keys() - {*KEYS}, BITMAP)
     for fault in (kill, freeze, kill):
         async with pair.node.points.take(100, "backup", Lines(), origin=Origin.BACKUP):
             server = await pair.join()

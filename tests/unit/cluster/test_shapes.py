@@ -7,10 +7,12 @@ previous view. Both must give the result in ``ROWS``.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence, Set
+
 import pytest
 
 from kvorum.cluster.quorum import Device, Shape, Voter
-from kvorum.cluster.quorum.shape import quorum_per_partition
+from kvorum.cluster.quorum.shape import _device_would_vote, has_quorum
 from kvorum.store.protocol.messages import Ballot, State
 from kvorum.store.protocol.messages import View as StoreView
 from kvorum.store.protocol.views import judge
@@ -41,6 +43,26 @@ ROWS = [
     ("2 with votes 2 and 1, n2 lost", TWO_TO_ONE, ("n1",), (), (True,)),
     ("2 with votes 2 and 1, the link cut", TWO_TO_ONE, ("n1", "n2"), (), (True, False)),
 ]
+
+
+def quorum_per_partition(
+    shape: Shape, partitions: Sequence[Set[str]], reach_device: Collection[int]
+) -> tuple[bool, ...]:
+    """Returns, for each partition in ``partitions``, whether it has quorum.
+
+    ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
+    to the largest of these partitions. In a tie, the partition with the lowest node id wins.
+    """
+    order = {node.name: number for number, node in enumerate(shape.nodes)}
+    candidates = [
+        index for index in reach_device if partitions[index] and _device_would_vote(shape, partitions[index])
+    ]
+    winner = min(
+        candidates, key=lambda i: (-len(partitions[i]), min(order[n] for n in partitions[i])), default=None
+    )
+    return tuple(
+        has_quorum(shape, partition, device=index == winner) for index, partition in enumerate(partitions)
+    )
 
 
 @pytest.mark.parametrize(("name", "shape", "sides", "reach", "writers"), ROWS, ids=[row[0] for row in ROWS])

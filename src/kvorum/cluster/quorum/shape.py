@@ -5,7 +5,7 @@ The rules come from votequorum(5) and corosync-qdevice(8). Does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Mapping, Set
 from typing import NamedTuple
 
 DEVICE = "Qdevice"
@@ -124,26 +124,6 @@ def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
         and shape.total > 0
         and 2 * partition_votes == shape.total
         and has_lowest_id
-    )
-
-
-def quorum_per_partition(
-    shape: Shape, partitions: Sequence[Set[str]], reach_device: Collection[int]
-) -> tuple[bool, ...]:
-    """Returns, for each partition in ``partitions``, whether it has quorum.
-
-    ``reach_device`` contains the indexes of the partitions that reach the QDevice. The QDevice gives its vote
-    to the largest of these partitions. In a tie, the partition with the lowest node id wins.
-    """
-    order = {node.name: number for number, node in enumerate(shape.nodes)}
-    candidates = [
-        index for index in reach_device if partitions[index] and _device_would_vote(shape, partitions[index])
-    ]
-    winner = min(
-        candidates, key=lambda i: (-len(partitions[i]), min(order[n] for n in partitions[i])), default=None
-    )
-    return tuple(
-        has_quorum(shape, partition, device=index == winner) for index, partition in enumerate(partitions)
     )
 
 

@@ -267,15 +267,6 @@ class Graph:
 
     # In sync
 
-    async def begin_bitmap(self, keys: Collection[str], name: str) -> None:
-        """Begin a dirty bitmap on each disk. All writes from before the bitmap have then reached the replica.
-
-        So the bitmap covers all that a snapshot lacks which the target takes afterwards.
-        """
-        async with self._guest.rewiring:
-            disks = await block_nodes.add_switches(self._guest.monitor, keys)
-        await self._execute("transaction", {"actions": [adding(disk, name) for disk in disks.values()]})
-
     async def watch(self) -> str:
         """Wait until the replica of a joined guest fails, and return a clause that says how.
 
