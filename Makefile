@@ -108,7 +108,7 @@ lint: build/venv ui/node_modules/.stamp
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
-	MYPYPATH=tests/shared $(BIN)/mypy --follow-imports=silent $(MACHINE_SCRIPTS) tests/shared/lab/lab_tools
+	MYPYPATH=tests/shared $(BIN)/mypy --follow-imports=silent $(MACHINE_SCRIPTS) tests/shared/lab/lab_tools tests/shared/memory_store.py
 	$(BIN)/lint-imports
 	$(BIN)/python packaging/check_loops.py
 	$(NPM) run check

@@ -32,6 +32,8 @@ import msgspec
 from aiohttp import web
 from figures import median, p99, ratio, show
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
+
 NODES, GUESTS = 32, 2000
 LISTENERS, CHANGES_A_SECOND, EVENTS_S = 200, 1000, 10
 CONNECTIONS = 8
@@ -71,12 +73,13 @@ async def serve_ours(port: int, root: Path) -> None:
     The command ``news`` publishes new statistics for every node. The command ``changes`` writes to n01's
     store continuously for ``EVENTS_S`` seconds. The command ``create VMID`` adds a guest, and prints when.
     """
+    from memory_store import MemoryStore
+
     from kvorum.access import GeneratedPassword
     from kvorum.cluster.keys.node_files import ensure_node_files
     from kvorum.core.paths import Paths
     from kvorum.server import pvedaemon, pveproxy
     from kvorum.store import Member, Membership
-    from kvorum.store.memory import MemoryStore
 
     addresses = {f"n{i:02}": f"127.0.0.{i}" for i in range(1, NODES + 1)}
     members = tuple(Member(name, i, address, True) for i, (name, address) in enumerate(addresses.items(), 1))

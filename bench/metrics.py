@@ -15,15 +15,22 @@ import asyncio
 import logging
 import multiprocessing
 import socket
+import sys
 import time
 from collections.abc import Awaitable, Callable
 from multiprocessing.connection import Connection
+from pathlib import Path
 
 import msgspec
 from aiohttp import web
 from figures import show, spread
 
 import kvorum
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
+
+from memory_store import MemoryStore
+
 from kvorum.backup.jobs import overdue
 from kvorum.core import features
 from kvorum.guests.status import statistics
@@ -43,7 +50,6 @@ from kvorum.placement.model import Usage
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.transfer import announcement, contents
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 VMIDS, ROUNDS, NODES = range(100, 600), 12, ("n1", "n2", "n3")
 

@@ -8,13 +8,20 @@ figures marked ``unchanged``. The verdicts keep no result, as they do in a daemo
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 import msgspec
 from figures import show
 
 import kvorum
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
+
+from memory_store import MemoryStore
+
 from kvorum.backup.jobs import overdue
 from kvorum.cluster.votes.current import stored_shape
 from kvorum.core import features
@@ -39,7 +46,6 @@ from kvorum.replication.transfer import announcement, contents
 from kvorum.storage import StorageRecord
 from kvorum.storage import statistics as storage_statistics
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 NODES = [f"n{number}" for number in range(1, 33)]
 HOMES = {vmid: NODES[vmid % 32] for vmid in range(100, 2100)}

@@ -11,10 +11,14 @@ root, and for a user who may see a tenth of the guests.
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
+from pathlib import Path
 
 from api import FEW_RIGHTS, NODES, populate
 from figures import median, ratio, show
+
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
 
 GUESTS = range(100, 2100)
 ROUNDS = 9
@@ -32,9 +36,10 @@ def user_cfg() -> str:
 
 
 async def measure() -> None:
+    from memory_store import MemoryStore
+
     from kvorum.access import AccessAuthority
     from kvorum.interface import Identity
-    from kvorum.store.memory import MemoryStore
 
     store = MemoryStore("n1")
     await store.write("user.cfg", user_cfg())
@@ -67,12 +72,13 @@ async def measure() -> None:
 
 async def resources_ms() -> dict[str, float]:
     """Returns the milliseconds that it takes to compute /cluster/resources, for each of two users."""
+    from memory_store import MemoryStore
+
     from kvorum.access import AccessAuthority
     from kvorum.interface import Context, Identity, Services
     from kvorum.node.methods.index import ResourceFilter, cluster_resources
     from kvorum.node.resource_rows import ResourceRows
     from kvorum.store import Member, Membership
-    from kvorum.store.memory import MemoryStore
 
     nodes = [f"n{number:02}" for number in range(1, NODES + 1)]
     members = tuple(Member(name, number, "127.0.0.1", True) for number, name in enumerate(nodes, 1))

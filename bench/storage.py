@@ -22,6 +22,7 @@ from figures import median, ratio, show
 from kvorum.lab import Lab
 
 SCRIPT = Path(__file__).with_name("storage_node") / "measure.py"
+STORE = Path(__file__).parents[1] / "tests/shared/memory_store.py"
 PYTHON = "/usr/lib/kvorum/bin/python"
 TIMEOUT_S = 3600.0
 
@@ -40,7 +41,8 @@ def summary(rates: dict[str, list[float]]) -> dict[str, object]:
 
 def measure(lab: Lab, node: str, storages: list[str], volumes: int, rounds: int) -> dict[str, object]:
     """Returns the figures of these storages, or of all if the list is empty."""
-    argv = [PYTHON, "-", str(volumes), str(rounds), *storages]
+    lab.exec(node, ["tee", f"/opt/{STORE.name}"], input=STORE.read_text(), check=True)
+    argv = ["env", "PYTHONPATH=/opt", PYTHON, "-", str(volumes), str(rounds), *storages]
     done = lab.exec(node, argv, timeout_s=TIMEOUT_S, input=SCRIPT.read_text(), check=True)
     found = json.loads(done.stdout)
     for storage in found.values():

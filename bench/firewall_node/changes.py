@@ -16,13 +16,16 @@ from collections.abc import Awaitable
 from pathlib import Path
 from unittest.mock import AsyncMock
 
+sys.path.insert(0, str(Path(__file__).parents[2] / "tests/shared"))
+
+from memory_store import MemoryStore
+
 from kvorum.core.paths import Paths
 from kvorum.firewall import loader as loader_module
 from kvorum.firewall import stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader, State
 from kvorum.guests.vm_config import VmConfig
-from kvorum.store.memory import MemoryStore
 
 ON = "[OPTIONS]\nenable: 1\n"
 

@@ -12,9 +12,10 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+from memory_store import MemoryStore
+
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
-from kvorum.store.memory import MemoryStore
 
 VMID = "9750"
 FILL = ("-w", "--pattern", "90", "-s", "1M", "-c", "256", "-d", "4")

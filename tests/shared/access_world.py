@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
+from memory_store import MemoryStore
+
 from kvorum.access import AccessAuthority, Authentication, GeneratedPassword, Keys, PveRealm, Realms
 from kvorum.access.audit import AuditLog
 from kvorum.access.configured_realms import find_realm
@@ -20,7 +22,6 @@ from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import ClusterLog, Member, Membership
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.memory import MemoryStore
 
 ROOT = Identity("root@pam", address="192.0.2.1")
 PASSWORD = "the-password"

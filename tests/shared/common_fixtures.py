@@ -11,11 +11,11 @@ from types import FrameType
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.access import signing
 from kvorum.cluster.keys import certificates
 from kvorum.store import Operation, Write
-from kvorum.store.memory import MemoryStore
 
 _make_rsa = certificates.make_rsa
 _private_key = cache(signing.private_key)

@@ -1,9 +1,10 @@
 """Applies a file's declaration to a text, as the renaming or removal of a node or a guest does."""
 
+from memory_store import MemoryStore
+
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.cluster_files import RemovedGuest, RemovedNode
-from kvorum.store.memory import MemoryStore
 
 
 def renamed(path: str, text: str, old: str, new: str) -> str:

@@ -10,7 +10,7 @@ import asyncio
 from pathlib import Path
 from built import daemon_in
 from kvorum.problems.runner import Runner
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 async def run(root, files):
     store = MemoryStore("n1")

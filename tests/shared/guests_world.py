@@ -13,6 +13,7 @@ import pytest
 import stand_ins
 from built import Nobody, daemon_in
 from command_lines import FACTS
+from memory_store import MemoryStore
 from skips import require_qemu
 
 from kvorum.core.errors import Unreachable
@@ -32,7 +33,6 @@ from kvorum.operations.vm.hibernate.hibernation import Hibernator
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.store import Change, Expect, File, Member, Membership, Operation, Revision, Store
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine.capabilities import query_features
 from kvorum.vm.machine.commandline import NodeFacts
 

@@ -7,6 +7,8 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from pathlib import Path
 
+from memory_store import MemoryStore
+
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -20,7 +22,6 @@ from kvorum.ha.requests.followers import Followers
 from kvorum.ha.settings.changes import read_status
 from kvorum.interface import TaskLog
 from kvorum.store import Write
-from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive

@@ -17,6 +17,7 @@ import aiohttp
 import msgspec
 from aiohttp import web
 from built import daemon_in
+from memory_store import MemoryStore
 from prometheus_client.parser import text_string_to_metric_families
 
 from kvorum.guests.status.statistics import KEY as GUESTS
@@ -29,7 +30,6 @@ from kvorum.problems import report
 from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 SERVERS = "/cluster/metrics/server"
 ODD_NAMES = (

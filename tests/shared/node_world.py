@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from memory_store import MemoryStore
+
 from kvorum.core.host_files import HostFiles
 from kvorum.interface import Context, Identity, Services
 from kvorum.network.apply import NetworkChange
@@ -12,7 +14,6 @@ from kvorum.network.host import NetworkHost
 from kvorum.network.rollback import Reachability
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.memory import MemoryStore
 
 
 async def _nobody() -> Reachability:

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
+from memory_store import MemoryStore
 
 import kvorum
 from kvorum.access import AccessAuthority
@@ -16,7 +17,6 @@ from kvorum.interface.encode import plain
 from kvorum.problems import report
 from kvorum.problems.methods import ProblemFilter, list_problems
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 USERS = """user:anna@pve:1:0::::::
 user:nina@pve:1:0::::::

@@ -12,6 +12,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 from built import only_tasks_in_pvedaemon
+from memory_store import MemoryStore
 from pydantic import Field
 
 from kvorum.access import Authentication, GeneratedPassword
@@ -47,7 +48,6 @@ from kvorum.interface import (
 from kvorum.server import pvedaemon, pveproxy
 from kvorum.server.page import BuiltPage
 from kvorum.store import Member, Membership, Store
-from kvorum.store.memory import MemoryStore
 
 PASSWORD = "the-password"
 FORBIDDEN_GUEST = 200

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from file_server import FileServer
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services
 from kvorum.storage import Storages
 from kvorum.storage.mounts import Mounts
-from kvorum.store.memory import MemoryStore
 
 ROUTER = Router.generated()
 

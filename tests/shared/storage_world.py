@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
+from memory_store import MemoryStore
 from stand_ins import Lines
 
 from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
 from kvorum.storage import Storages
 from kvorum.storage.half_made import IncompleteVolumes
-from kvorum.store.memory import MemoryStore
 
 ROUTER = Router.generated()
 ROOT = Identity("root@pam")

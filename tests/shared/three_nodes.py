@@ -38,6 +38,7 @@ from built import daemon_in
 from child_processes import children_with
 from fake_lvm import FakeLvm
 from guests_world import NodeView, qemu_facts
+from memory_store import MemoryStore
 from skips import require_qemu
 from stream_server import unix_server
 
@@ -73,7 +74,6 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.process import start_time
 from kvorum.server.peers import form_fields
 from kvorum.store import Expect, File, Member, Membership, Operation, Write
-from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore
 from kvorum.tasks import TaskRunner
 from kvorum.vm.machine.commandline import NodeFacts

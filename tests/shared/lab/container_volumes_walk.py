@@ -17,6 +17,8 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import IO
 
+from memory_store import MemoryStore
+
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes, devices, ext4, freezing, problems, service
 from kvorum.container.volumes.attachment import Attachment
@@ -30,7 +32,6 @@ from kvorum.qemu.process import Identity
 from kvorum.qemu.tracking.tracker import Tracker
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
-from kvorum.store.memory import MemoryStore
 
 MIB, CT = 1 << 20, 100
 STORE = MemoryStore("n1")

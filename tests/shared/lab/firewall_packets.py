@@ -497,12 +497,13 @@ async def daemon() -> None:
     """The loader with a real kernel: cards, the log, a removed table, a stop and a boot."""
     from unittest.mock import AsyncMock
 
+    from memory_store import MemoryStore
+
     from kvorum.container.lxc import cards
     from kvorum.core.guest_errors import GuestError
     from kvorum.firewall import packet_log, stored
     from kvorum.firewall.loader import Loader, State
     from kvorum.guests.container_config import Card as ContainerCard
-    from kvorum.store.memory import MemoryStore
 
     async def soon(condition: Callable[[], object], what: str) -> None:
         await asyncio.to_thread(until, condition, what)

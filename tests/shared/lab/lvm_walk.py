@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Iterator, Sequence
 from pathlib import Path
 from threading import Event
 
+from memory_store import MemoryStore
+
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import DaemonLog
@@ -25,7 +27,6 @@ from kvorum.storage.kinds.lvm.base import LogicalStorage
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.problems import find_problems
-from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
 GROUP = sys.argv[1].replace("_", "-")

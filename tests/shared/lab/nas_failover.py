@@ -20,6 +20,7 @@ from typing import Any
 
 import guests_world
 import msgspec
+from memory_store import MemoryStore
 
 from kvorum.core import features
 from kvorum.core.errors import KvorumError
@@ -49,7 +50,6 @@ from kvorum.storage.kinds.network import directory
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import File, Member, Membership, Rename
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine import starter
 
 PROTOCOL = sys.argv[1]

@@ -10,6 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
+from memory_store import MemoryStore
+
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import DaemonLog
@@ -21,7 +23,6 @@ from kvorum.node.methods import disk_changes as make
 from kvorum.node.methods import disk_removals as remove
 from kvorum.node.methods import disks as read
 from kvorum.storage import Storages
-from kvorum.store.memory import MemoryStore
 
 SYSTEMCTL = """#!/bin/sh
 eval "$(grep -s '^Wh' "/etc/systemd/system/$2")"

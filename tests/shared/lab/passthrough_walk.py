@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import guests_world
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
@@ -20,7 +21,6 @@ from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.qemu import inquiry
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.qemu.process import Identity
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine import plug, starter
 from kvorum.vm.passthrough import host_devices, sysfs
 

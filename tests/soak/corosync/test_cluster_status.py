@@ -11,6 +11,7 @@ from pathlib import Path
 import corosync_ring as rings
 import pytest
 from built import Nobody
+from memory_store import MemoryStore
 
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.sync import CorosyncConfiguration
@@ -23,7 +24,6 @@ from kvorum.corosync import Cmap, Configuration
 from kvorum.corosync.connection import connected
 from kvorum.corosync.events import CorosyncEvents
 from kvorum.server.cluster_files import CLUSTER_FILES
-from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable())
 

@@ -16,6 +16,7 @@ import pytest
 from lab_cluster import SCRIPTS, roots_of
 from lab_tools.vm import PYTHON, Vm, image_of
 from lab_tools.vm_image import VmImage
+from memory_store import MemoryStore
 from soak.lvm.test_lvm import copy_test_helpers
 
 from kvorum.core.guest_errors import GuestError
@@ -25,7 +26,6 @@ from kvorum.lab.guest.packages import Apt
 from kvorum.lab.plan import Plan
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.qemu.process import Process
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine.devices import virtiofs
 from kvorum.vm.passthrough.host_devices import VIRTIOFSD
 

@@ -24,8 +24,9 @@ def seed() -> int:
 
 
 def on_this_kernel(scenario: str) -> str:
+    env = os.environ | {"PYTHONPATH": str(SCRIPTS.parent)}
     return subprocess.run(
-        [sys.executable, SCRIPT, scenario], stdout=subprocess.PIPE, text=True, check=True
+        [sys.executable, SCRIPT, scenario], env=env, stdout=subprocess.PIPE, text=True, check=True
     ).stdout
 
 

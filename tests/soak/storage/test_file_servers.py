@@ -53,7 +53,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
 from kvorum.storage.kinds.network import directory
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 name, config = sys.argv[1:]
 DEADLINE_S = directory.CHECK_DEADLINE_S = 100.0  # an emulated processor is slow

@@ -193,7 +193,7 @@ def test_a_shared_volume_group_uses_the_multipath_device_and_outlasts_an_outage(
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
 from kvorum.storage.kinds.lvm import group
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 async def main(lun):
     store = MemoryStore()

@@ -20,6 +20,7 @@ import pytest
 from ceph_cluster import Ceph, running_ceph
 from fake_lvm import FakeLvm
 from file_server import FileServer
+from memory_store import MemoryStore
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -36,7 +37,6 @@ from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.mounts import Mounts
-from kvorum.store.memory import MemoryStore
 
 pytestmark = [
     needs_qemu,

@@ -15,7 +15,10 @@ pytestmark = pytest.mark.timeout(3600)
 FILES = (
     SCRIPTS / "nas_machine.sh",
     SCRIPTS / "nas_failover.py",
-    *(SCRIPTS.parent / f"{name}.py" for name in ("guests_world", "built", "stand_ins", "command_lines")),
+    *(
+        SCRIPTS.parent / f"{name}.py"
+        for name in ("guests_world", "built", "stand_ins", "command_lines", "memory_store")
+    ),
 )
 
 

@@ -12,6 +12,7 @@ from typing import Any
 import fake_subvolumes
 import fake_zfs
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -21,7 +22,6 @@ from kvorum.storage.host import subvolumes
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.kinds.zfspool import zfs
 from kvorum.storage.renames import RenameClaims, Renames, stamp_of
-from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
 

@@ -16,6 +16,7 @@ import pytest
 import slapd
 from access_world import World
 from cryptography.hazmat.primitives import serialization
+from memory_store import MemoryStore
 
 from kvorum.access import sessions
 from kvorum.access.directory import client, link, realm
@@ -23,7 +24,6 @@ from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.cluster.keys import certificates
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.fixture(scope="module")

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from built import daemon_in
 from command_lines import FACTS
+from memory_store import MemoryStore
 
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.store.memory import MemoryStore
 
 
 def install(binary: Path, major: int | None) -> None:

@@ -11,6 +11,7 @@ import guests_world
 import pytest
 from command_lines import FACTS
 from fake_hardware import Hardware, emulate_usb
+from memory_store import MemoryStore
 from skips import require_qemu
 from three_nodes import until
 
@@ -24,7 +25,6 @@ from kvorum.lifecycle.vm import device_problems, usb_watch
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.operations.vm.change import Changes, ConfigChange
 from kvorum.qemu.qmp import Monitor
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine import usb
 from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
 from kvorum.vm.machine.devices.usb import Port, look_at

@@ -12,6 +12,7 @@ import pytest
 import pytest_asyncio
 from built import daemon_in, substitute
 from known_api import Facts, allowed_values, known_methods, needs_schema
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.cli.declarations import all_methods
@@ -23,7 +24,6 @@ from kvorum.guests.vm_config import options
 from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
 from kvorum.store import MakeDirectory
-from kvorum.store.memory import MemoryStore
 
 pytestmark = needs_schema
 VALUES = {

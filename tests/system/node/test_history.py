@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.status.statistics import KEY as GUESTS
@@ -21,7 +22,6 @@ from kvorum.node.history.samples import guest_sample, line, pressure
 from kvorum.node.history.schema import TIMEFRAMES
 from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.fixture

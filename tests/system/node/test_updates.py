@@ -18,6 +18,7 @@ import pytest
 from built import daemon_in
 from driven_clock import hurry
 from dummy_packages import RUNNING_KERNEL, Package, PrivateSystem, kernel, source_line
+from memory_store import MemoryStore
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import updates as output
@@ -28,7 +29,6 @@ from kvorum.node.updates import installer, problems
 from kvorum.node.updates.service import Updates
 from kvorum.notifications.model import Event
 from kvorum.notifications.notifier import Notifier
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
 
 pytestmark = pytest.mark.timeout(300)

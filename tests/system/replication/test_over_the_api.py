@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from guests_world import Lines
+from memory_store import MemoryStore
 from skips import needs_qemu
 
 from kvorum.access import AccessAuthority
@@ -31,7 +32,6 @@ from kvorum.server import pvedaemon
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.storage import Storages
 from kvorum.store import Write
-from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
 

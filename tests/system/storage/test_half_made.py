@@ -14,6 +14,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from memory_store import MemoryStore
 from skips import needs_qemu
 from stand_ins import Everything, Lines
 
@@ -26,7 +27,6 @@ from kvorum.storage.arrival import IncomingFile
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.images import disk_files, operations
 from kvorum.storage.methods import volumes
-from kvorum.store.memory import MemoryStore
 
 pytestmark = needs_qemu
 

@@ -16,6 +16,7 @@ import msgspec
 import pytest
 from built import services_in
 from depth import SOAK
+from memory_store import MemoryStore
 from plain_containers import create, needs_mounts
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -44,7 +45,6 @@ from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.renames import Rename, Renames
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.store import Delete, Write
-from kvorum.store.memory import MemoryStore
 
 SOURCE = Path(kvorum.__file__).parent
 TINY = "memory: 32\nvga: none\n"

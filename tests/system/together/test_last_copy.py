@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from guest_copies import LOCAL, OFF, advice, copies, mv, power, reconcile, recover, replicated, until_advised
+from memory_store import MemoryStore
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
@@ -21,7 +22,6 @@ from kvorum.replication.jobs.freshness_reader import ERRORS_KEY
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete
-from kvorum.store.memory import MemoryStore
 
 
 async def test_a_moved_configuration_keeps_every_copy_and_starts_once_its_old_node_is_off(

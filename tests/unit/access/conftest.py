@@ -6,8 +6,7 @@ import hypothesis
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
-
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 # A loaded machine is slow, but that is no fault of the code under test.
 hypothesis.settings.register_profile(

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from hypothesis import given
 from hypothesis import strategies as st
+from memory_store import MemoryStore
 
 from kvorum.access import Credentials
 from kvorum.access.edits import put_role
@@ -21,7 +22,6 @@ from kvorum.access.second_factor import read_uri
 from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Identity
 from kvorum.store import Membership
-from kvorum.store.memory import MemoryStore
 
 JOE = Identity("joe@pve", address="192.0.2.7")
 

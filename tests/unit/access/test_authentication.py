@@ -4,11 +4,11 @@ import pytest
 from access_world import THREE_NODES
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority, Authentication, Credentials, Keys, NodeCall, SpiceTicket
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import Identity
-from kvorum.store.memory import MemoryStore
 
 CALL = NodeCall("n1", "POST", "/kvorum/nodes/n1/incoming/100/check")
 

@@ -9,13 +9,13 @@ import pytest
 from access_world import World
 from joserfc import jwt
 from joserfc.jwk import OctKey, OKPKey, RSAKey
+from memory_store import MemoryStore
 from openid_provider import OpenIdProvider
 
 from kvorum.access.openid.provider import verified
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.interface import Identity
 from kvorum.store import ClusterLog
-from kvorum.store.memory import MemoryStore
 
 PAGE = "https://n1.example.com:8006/"
 NOBODY = Identity("nobody@none", address="192.0.2.9")

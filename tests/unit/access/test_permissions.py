@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.access.files.user_cfg import Grant, Group, Pool, Role, Token, User, UserConfig
@@ -12,7 +13,6 @@ from kvorum.access.rights.permissions import EVERYTHING, Permissions
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.access.rights.roles import BUILT_IN, all_roles
 from kvorum.interface import Identity
-from kvorum.store.memory import MemoryStore
 
 NOW = 1_800_000_000.0
 JOE = "joe@pve"

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from access_world import World
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Identity
-from kvorum.store.memory import MemoryStore
 
 JOE = Identity("joe@pve")
 STORAGES = "dir: local\n\tpath /var/lib/vz\n\ndir: nas\n\tpath /mnt/nas\n"

@@ -8,6 +8,7 @@ from urllib.parse import unquote
 import pyotp
 import pytest
 from access_world import PASSWORD, ROOT, THREE_NODES, World
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 from kvorum.access.changes import read_factors, read_users
@@ -15,7 +16,6 @@ from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.second_factor import FAILURES_UNTIL_LOCKED
 from kvorum.core.errors import AuthenticationError, ParameterError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
-from kvorum.store.memory import MemoryStore
 
 JOE, SECRET = "joe@pve", "correct horse"
 

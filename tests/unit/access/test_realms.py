@@ -4,11 +4,11 @@ import threading
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.access import GeneratedPassword, PamRealm, PveRealm, Realms, realms, stored_password
 from kvorum.access.realms import is_usable_hash, pam_service, verify_password
 from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
-from kvorum.store.memory import MemoryStore
 
 
 def test_a_password_is_made_once_and_kept_for_its_owner_alone(tmp_path: Path) -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority, Authentication, Credentials, Keys
 from kvorum.access.sessions import FILE, end_sessions, read
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import Identity
 from kvorum.store import File
-from kvorum.store.memory import MemoryStore
 
 
 class Clock:

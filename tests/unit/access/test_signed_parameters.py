@@ -7,12 +7,12 @@ from urllib.parse import urlencode
 
 import pytest
 from access_world import THREE_NODES
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority, Authentication, Credentials, Keys, NodeCall
 from kvorum.access.tickets import NODE_TICKET_MAX_VALIDITY_S
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import read_form
-from kvorum.store.memory import MemoryStore
 
 CALL = NodeCall("n1", "POST", "/kvorum/nodes/n1/incoming/100/prepare")
 PAIRS = [

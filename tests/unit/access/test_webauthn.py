@@ -8,12 +8,12 @@ from urllib.parse import unquote
 
 import pytest
 from access_world import ROOT, World
+from memory_store import MemoryStore
 from soft_authenticator import SoftAuthenticator
 
 from kvorum.access.webauthn import RelyingParty
 from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, ParameterError
 from kvorum.store import Membership
-from kvorum.store.memory import MemoryStore
 
 PAGE = "https://n1.example.com:8006"
 USER = "joe@pve"

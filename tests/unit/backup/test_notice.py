@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.backup.jobs import overdue, watch
 from kvorum.backup.vzdump.defaults import DefaultsFile
@@ -16,7 +17,6 @@ from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.states import TargetStates
-from kvorum.store.memory import MemoryStore
 
 GOOD = Result(
     104,

@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.acme import accounts, http_challenge, plugins, renewal, request, transfer
 from kvorum.acme.certificates import Certificates
@@ -25,7 +26,6 @@ from kvorum.node.acme_domains import Domain
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import edit_files
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.memory import MemoryStore
 
 NINETY = Installed("AA", 0, 90 * DAY_S)
 

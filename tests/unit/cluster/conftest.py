@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from built import services_in
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.cluster.config.sync import VERSION_KEY
@@ -14,7 +15,6 @@ from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from driven_clock import hurry
+from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
@@ -18,7 +19,6 @@ from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, Param
 from kvorum.core.features import Advertised, own_advertised, render_version_file
 from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared
 from kvorum.store import Change, File, Member, Membership, set_aside
-from kvorum.store.memory import MemoryStore
 
 N1, N2 = Member("n1", 1, "10.0.0.1", online=False), Member("n2", 2, "10.0.0.2", online=True)
 REASON = "waiting for n1, last seen together at 2026-11-28 05:00:00 UTC, because they may have newer changes"

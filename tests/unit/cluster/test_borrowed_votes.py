@@ -5,6 +5,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.quorum import Device, Shape, Voter
@@ -12,7 +13,6 @@ from kvorum.cluster.votes import borrowed_votes
 from kvorum.cluster.votes.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.core.errors import Conflict
 from kvorum.problems.checks import qdevice
-from kvorum.store.memory import MemoryStore
 
 
 def shape(present: int, nodes: int = 2) -> Shape:

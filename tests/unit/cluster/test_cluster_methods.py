@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from built import Nobody, daemon_in
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 import kvorum
@@ -20,7 +21,6 @@ from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, Running
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from built import Nobody
 from driven_clock import elapse
+from memory_store import MemoryStore
 from stand_ins import Everything, Lines
 
 from kvorum.cluster.config import catch_up as config_catch_up
@@ -40,7 +41,6 @@ from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
 from kvorum.store.fuse.corosync_conf import REFUSED
-from kvorum.store.memory import MemoryStore
 
 N1, N2 = Member("n1", 1, "10.0.0.1", True), Member("n2", 2, "10.0.0.2", True, 1)
 OLD = (

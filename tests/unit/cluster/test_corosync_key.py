@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.host import Host
 from kvorum.cluster.keys.corosync_key import KEY, copy_key, renew_corosync_key
@@ -18,7 +19,6 @@ from kvorum.corosync import Configuration, ConfiguredNode, judge
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Peers
 from kvorum.store import Store
-from kvorum.store.memory import MemoryStore
 
 
 class Nodes(Peers):

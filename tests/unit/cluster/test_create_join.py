@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from built import Nobody
+from memory_store import MemoryStore
 
 from kvorum.cluster import service
 from kvorum.cluster.host import Host
@@ -23,7 +24,6 @@ from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.passwords import drop_passwords, password_of, put_password
 from kvorum.store import Delete, Edit, Member, Membership
-from kvorum.store.memory import MemoryStore
 
 TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
 HERE = (Member(name="n1", nodeid=1, address="10.0.0.1", online=True),)

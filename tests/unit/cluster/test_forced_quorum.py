@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from driven_clock import hurry
+from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
@@ -22,7 +23,6 @@ from kvorum.replication.copies.record import Copy, Record, Role, Sync
 from kvorum.replication.jobs.freshness import Mark, mark_path
 from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.store import Member, Membership, Store, Write
-from kvorum.store.memory import MemoryStore
 
 NODES = (Member("n1", 1, "", online=False), Member("n2", 2, "", online=True))
 WRITABLE = Membership("home", NODES, True, 1)

@@ -3,6 +3,7 @@
 from unittest.mock import Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.join.guest_import import (
     GuestImport,
@@ -14,7 +15,6 @@ from kvorum.cluster.join.guest_import import (
 )
 from kvorum.cluster.methods.admitting import _import_operations
 from kvorum.guests import firewall
-from kvorum.store.memory import MemoryStore
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
 OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.cluster.methods import history
@@ -10,7 +11,6 @@ from kvorum.cluster.methods.history import HistoryOf, OneRevision, Restored, sto
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError, PermissionDenied
 from kvorum.interface import Context, Identity, RootOnly, Services, declared
 from kvorum.store import ClusterLog, Delete, Membership
-from kvorum.store.memory import MemoryStore
 
 PATH = "storage.cfg"
 

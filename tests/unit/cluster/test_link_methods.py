@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.links.changer import ADDRESSES, CHECK, Relinker
 from kvorum.cluster.methods.link_changes import Addition, LinkRemoval, Move, add_link, remove_link, set_link
@@ -14,7 +15,6 @@ from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 TWO = (
     new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1", 1: "10.1.0.1"}))

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from driven_clock import elapse
+from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything
 
@@ -29,7 +30,6 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 NOW = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)
 HERE = ["10.0.0.1", "fd00::1"]

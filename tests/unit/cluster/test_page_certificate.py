@@ -4,6 +4,7 @@ import datetime
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.keys.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_authority, make_node
 from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
@@ -19,7 +20,6 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Context
 from kvorum.server.certificates import Certificates
 from kvorum.store import Delete
-from kvorum.store.memory import MemoryStore
 
 
 async def standalone_store(tmp_path: Path) -> MemoryStore:

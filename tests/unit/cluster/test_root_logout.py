@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from built import daemon_in
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority, Authentication, Keys, sessions
 from kvorum.cluster.host import Host
@@ -17,7 +18,6 @@ from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.server import build
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 ROOT = "root@pam"
 CONFIG = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.host import Host
 from kvorum.cluster.join import create_join
@@ -23,7 +24,6 @@ from kvorum.core.paths import Paths
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
-from kvorum.store.memory import MemoryStore
 
 GUEST = """#the disk of local:100/vm-100-disk-0.raw is large
 boot: order=scsi0

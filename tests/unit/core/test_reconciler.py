@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 from driven_clock import elapse, settle
+from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.core.reconciler import Reconciler, Signal, running, until
-from kvorum.store.memory import MemoryStore
 
 
 class Work:

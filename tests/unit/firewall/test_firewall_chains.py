@@ -8,6 +8,7 @@ from dataclasses import replace
 from ipaddress import ip_address, ip_interface
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict
 from kvorum.firewall import needs, nft, packet_log
@@ -18,7 +19,6 @@ from kvorum.firewall.model import TCP, UDP, Direction, RateLimit
 from kvorum.firewall.steps import Origin, Packet, Why
 from kvorum.firewall.stored import CONSENT_FILE, GIVEN
 from kvorum.firewall.values import network
-from kvorum.store.memory import MemoryStore
 
 IN, OUT = Direction.IN, Direction.OUT
 ON = "[OPTIONS]\nenable: 1\n"

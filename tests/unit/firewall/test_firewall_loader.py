@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError, Unreachable
@@ -21,7 +22,6 @@ from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links.filter import Filtering, changing
 from kvorum.network.links.tap import tap_port
-from kvorum.store.memory import MemoryStore
 
 ON = "[OPTIONS]\nenable: 1\n"
 FILTERED, PLAIN = (

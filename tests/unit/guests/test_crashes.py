@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.guests.registry import Registry
 from kvorum.guests.status.crashes import KEPT_S, REPEAT_S, STAYS_DOWN_S, Crash, Crashes
 from kvorum.guests.vm_config import VmConfig
-from kvorum.store.memory import MemoryStore
 
 CONFIG, KILLED, NOW = VmConfig.parse(100, "name: web\n"), Crash.of("gone", -9), 1_773_435_604
 

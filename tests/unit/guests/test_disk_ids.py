@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.guests import disk_ids
@@ -15,7 +16,6 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Delete, Member, Membership, edit_files
-from kvorum.store.memory import MemoryStore
 
 DISK, OTHER = "local:100/vm-100-disk-0.raw", "fast:vm-100-disk-0"
 TEXT = f"scsi0: {DISK}\n"

@@ -6,13 +6,13 @@ import contextlib
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import Failure, NoQuorum
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests.gate import Gate, Kind, Operation
 from kvorum.guests.gate import gate as gate_module
 from kvorum.guests.registry import Registry, config_path
-from kvorum.store.memory import MemoryStore
 
 WITHOUT_DISKS = {
     *(Kind.STOP, Kind.SHUTDOWN, Kind.REBOOT, Kind.RESET, Kind.SUSPEND, Kind.RESUME, Kind.UNFREEZE),

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 import kvorum
 from kvorum.core.guest_types import GuestType
@@ -21,7 +22,6 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Refused
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.storages import ReplicaClaims
-from kvorum.store.memory import MemoryStore
 
 VM_WORDS = re.compile(r"\bVM [{%]|\b[Tt]he VM\b|\bqm [a-z]")
 VM_TYPES = re.compile(r"\b(VmConfig|RunningGuest)\b")

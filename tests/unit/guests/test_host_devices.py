@@ -13,6 +13,7 @@ import pytest
 from built import services_in
 from driven_clock import hurry
 from fake_hardware import Hardware
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 from kvorum.core import programs
@@ -23,7 +24,6 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.hardware import Usb
 from kvorum.guests.vm_config.passthrough import HostPci, Virtiofs
 from kvorum.storage.host.mount_table import Mounted
-from kvorum.store.memory import MemoryStore
 from kvorum.vm.machine.devices import Extras, devices_of, virtiofs
 from kvorum.vm.passthrough import host_use, sysfs
 from kvorum.vm.passthrough.claims import Claim

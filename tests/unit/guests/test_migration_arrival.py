@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.operations.migration.arrival import Ending, wait_for_ending
 from kvorum.store import MakeDirectory, Member, Membership, Operation, Rename, Write
-from kvorum.store.memory import MemoryStore
 
 TARGET_PATH, SOURCE_PATH = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
 LOCKED, FREE = "name: t\nlock: migrate\n", "name: t\n"

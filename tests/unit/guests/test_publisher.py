@@ -11,6 +11,7 @@ import guests_world
 import pytest
 from built import daemon_in
 from driven_clock import elapse
+from memory_store import MemoryStore
 from msgspec.structs import replace
 from skips import needs_qemu
 
@@ -26,7 +27,6 @@ from kvorum.lifecycle.publisher import BOOT_S
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.io_errors import IoError
 from kvorum.store import viewers
-from kvorum.store.memory import MemoryStore
 
 pytestmark = needs_qemu
 CONFIG, VOLUME = "nodes/n1/qemu-server/100.conf", "local:100/vm-100-disk-0.raw"

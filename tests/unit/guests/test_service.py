@@ -7,9 +7,9 @@ from pathlib import Path
 
 from built import daemon_in
 from driven_clock import hurry
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
-from kvorum.store.memory import MemoryStore
 
 HALF_MADE = '{"volume":"late:102/vm-102-disk-0.raw","file":""}'
 UNFINISHED = '{"vmid":100,"purpose":"import","volumes":["late:100/vm-100-disk-0.raw"]}'

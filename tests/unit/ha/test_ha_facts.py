@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from memory_store import MemoryStore
+
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.placement.model import Usage
-from kvorum.store.memory import MemoryStore
 
 
 async def test_the_present_usage_of_a_guest_is_read_only_if_the_scheduler_needs_it() -> None:

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+from memory_store import MemoryStore
+
 from kvorum.core.error_codes import CodedText
 from kvorum.core.reconciler import running
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
@@ -16,7 +18,6 @@ from kvorum.ha.status import failures
 from kvorum.ha.status.failures import BACK, CUT_OFF, HA, LOST, Entry, FailureHistory, parse, with_entries
 from kvorum.store import Edit, Member, Membership
 from kvorum.store.cluster_files import RemovedGuest
-from kvorum.store.memory import MemoryStore
 
 LOSS = Entry(10, LOST, "n2", (100,), lasts=True)
 

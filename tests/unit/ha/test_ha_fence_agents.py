@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
 from kvorum.ha.daemons import fence_agents, power_switch
@@ -26,7 +27,6 @@ from kvorum.ha.model import Event
 from kvorum.ha.settings.config import FENCING, HaFile, fence_devices, nodes_requiring_agent
 from kvorum.lab import fence_lab
 from kvorum.lab import power_switch as lab_switch
-from kvorum.store.memory import MemoryStore
 
 Patch = pytest.MonkeyPatch
 

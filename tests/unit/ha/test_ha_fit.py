@@ -9,6 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.guests.fit import Node as Target
 from kvorum.guests.fit import Offer, Verdict, Way
@@ -38,7 +39,6 @@ from kvorum.placement.rules import judge
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership
-from kvorum.store.memory import MemoryStore
 
 NODES, SID = ("n1", "n2", "n3"), "vm:100"
 STORAGES = "dir: local\n\tpath /a\n\ndir: nas\n\tpath /b\n\tshared 1\n"

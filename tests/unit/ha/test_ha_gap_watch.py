@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from driven_clock import elapse
+from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.core.reconciler import running
@@ -20,7 +21,6 @@ from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
 from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"
 RESET = "If n2 fails, HA can't start guests, because the other nodes have no majority. n1 is reset"

@@ -12,6 +12,7 @@ import pytest
 from built import services_in
 from command_lines import FACTS
 from guests_world import Node, NodeView
+from memory_store import MemoryStore
 from skips import needs_qemu
 from stand_ins import Everything, Lines
 
@@ -32,7 +33,6 @@ from kvorum.operations.parameters import GuestPath
 from kvorum.operations.vm.methods import clone, configuration, snapshots, status
 from kvorum.operations.vm.methods.settings import ConfigParameters
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 Action = Literal["start", "stop", "shutdown", "migrate"]
 

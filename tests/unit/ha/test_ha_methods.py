@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 from built import services_in
+from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything
 
@@ -31,7 +32,6 @@ from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
 from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.record import Failover
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRecord
 from kvorum.tasks.cluster_tasks import KEY as TASKS
 from kvorum.tasks.record import row as task_row

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from built import services_in
+from memory_store import MemoryStore
 from stand_ins import Lines
 
 from kvorum.backup.vzdump.hold import Holds
@@ -19,7 +20,6 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.server import ha_guests
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.mark.parametrize(("storage", "rate"), [("slow", 300), ("nas", 5000)])

@@ -6,6 +6,7 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.guests.registry import config_path
 from kvorum.ha.closing import Closing
@@ -13,7 +14,6 @@ from kvorum.ha.daemons import node_shutdown
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.lifecycle.ordered import WORKERS
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 async def test_the_last_runs_share_one_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import msgspec
+from memory_store import MemoryStore
 
 from kvorum.ha.status import notices
 from kvorum.notifications import Event, wording
@@ -12,7 +13,6 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Failover, Record
 from kvorum.store import MakeDirectory
-from kvorum.store.memory import MemoryStore
 
 
 async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.problems import Object, Severity
 from kvorum.ha.daemons import fence_agents, late_resets
@@ -12,7 +13,6 @@ from kvorum.ha.model import Mode
 from kvorum.ha.settings.config import FENCING, RESOURCES
 from kvorum.ha.status.problems import fence_problems, watchdog_problems
 from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode
-from kvorum.store.memory import MemoryStore
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.ha.daemons import records
@@ -16,7 +17,6 @@ from kvorum.ha.settings import config
 from kvorum.ha.settings.config import RESOURCES, HaFile
 from kvorum.node import datacenter
 from kvorum.store import Touch
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.mark.parametrize(

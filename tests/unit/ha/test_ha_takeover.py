@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict
 from kvorum.guests.vm_config import VmConfig
@@ -25,7 +26,6 @@ from kvorum.replication.copies.record import Failover
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import MakeDirectory, Operation, Rename, Write
-from kvorum.store.memory import MemoryStore
 
 FROM, TO = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"
 

@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.cluster.votes import current
@@ -24,7 +25,6 @@ from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode, lrm
 from kvorum.interface import Caller, Identity, Match, NoAudit, Router, Services, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 LIST, TEST = "/kvorum/nodes/n1/ha/watchdogs", "/kvorum/cluster/ha/watchdog-test"
 INTEL = Driver("/dev/watchdog0", "iTCO_wdt", 5, 3)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 from metrics_world import WEB, World, eventually, samples
 from msgspec.structs import replace
 from three_nodes import ThreeNodes
@@ -32,7 +33,6 @@ from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.replication.jobs.freshness import Freshness
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.server.pveproxy import proxy_services
-from kvorum.store.memory import MemoryStore
 
 RULES = Path(__file__).parents[3] / "packaging/prometheus-alerts.yml"
 FAILED = Problem("backup-failed", Severity.ERROR, Object.guest(100), "It failed.", "Try again.")

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 import pytest
 from guests_world import NodeView
+from memory_store import MemoryStore
 from old_server import PASSWORD, STORE, TOKEN, vm
 
 from kvorum.access import PveRealm, read_users
@@ -24,7 +25,6 @@ from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage import StorageConfig
 from kvorum.store import Edit, Member, Membership, edit_files
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.memory import MemoryStore
 
 DEFAULT = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl,backup,images,rootdir,import,snippets\n"
 WITH_OLD_RULES = {"firewall/100.fw"}

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.node.disks import guard, inventory
 from kvorum.node.disks.inventory import disks
 from kvorum.node.disks.tools import DiskError, Missing, Tools
-from kvorum.store.memory import MemoryStore
 
 
 class Host:

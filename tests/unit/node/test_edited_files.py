@@ -8,13 +8,13 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.core.options_file import OptionsFile
 from kvorum.node import edited_files
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from built import daemon_in
 from command_lines import FACTS
+from memory_store import MemoryStore
 
 from kvorum.node import facts, record
-from kvorum.store.memory import MemoryStore
 
 
 def test_cpu_use_is_the_share_of_busy_time_between_two_counts() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 from node_world import Rights
 
 from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services, plain
@@ -11,7 +12,6 @@ from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 RECORD = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=2, disk=3, maxdisk=4, uptime=5, version="1")
 MEMBERS = (Member("n1", 1, "192.0.2.1", True), Member("n2", 2, "192.0.2.2", False))

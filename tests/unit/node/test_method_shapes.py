@@ -17,6 +17,7 @@ import pytest
 import pytest_asyncio
 from built import daemon_in, substitute
 from known_api import shape_faults
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.cli.declarations import all_methods
@@ -44,7 +45,6 @@ from kvorum.interface import (
     to_json,
 )
 from kvorum.node.facts import Sampler
-from kvorum.store.memory import MemoryStore
 
 KNOWN = {
     (entry["method"], entry["path"]): entry

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from built import substitute
+from memory_store import MemoryStore
 from network_world import BRIDGE, BRIDGED, CARD, DHCP, MAC, ONE, PORT, SPARE, STATIC, TAP, TWO, running
 from node_world import Rights
 from stand_ins import Lines
@@ -30,7 +31,6 @@ from kvorum.network.tools import Tools
 from kvorum.node.methods import network
 from kvorum.node.methods.network import Apply, Interface, NewBridge
 from kvorum.store.api import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 class Armed(Fencing):

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from built import daemon_in
+from memory_store import MemoryStore
 from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC, TAP, TWO, running
 
 from kvorum.core.problems import Object, Problem
@@ -18,7 +19,6 @@ from kvorum.network.interfaces import Interfaces
 from kvorum.network.kernel import Link, _with_vlans
 from kvorum.network.tools import Tools
 from kvorum.node.network_problems import CHECK, problems_of
-from kvorum.store.memory import MemoryStore
 
 LOOSE = replace(PORT, master=None)
 AWARE, TAGGED, PLAIN = replace(BRIDGE, vlan_aware=True), replace(TAP, untagged=20), replace(PORT, untagged=1)

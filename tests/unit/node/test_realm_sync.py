@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 from access_world import World
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Caller, Identity, NoAudit, Services, Work
 from kvorum.node import realm_sync
 from kvorum.server.cluster_files import add_file_checks
-from kvorum.store.memory import MemoryStore
 
 JOBS = "/cluster/jobs/realm-sync"
 CORP = "ldap: corp\n\tserver1 ldap.example.com\n\tbase_dn dc=example\n\tuser_attr uid\n"

@@ -7,6 +7,7 @@ import random
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 from kvorum.guests.status.statistics import KEY as GUESTS
@@ -18,7 +19,6 @@ from kvorum.node.resource_rows import ResourceRows
 from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store import Delete, MakeDirectory, Member, Membership, Rename, Write
-from kvorum.store.memory import MemoryStore
 
 NODES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"198.18.10.{number}", True) for number, name in enumerate(NODES, 1))

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from built import daemon_in
 from guests_world import NodeView
+from memory_store import MemoryStore
 
 from kvorum.interface import Services
 from kvorum.notifications import Event, service
@@ -27,7 +28,6 @@ from kvorum.notifications.wording import notification
 from kvorum.server import build
 from kvorum.storage import StorageRecord
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 def cluster(*online: str, quorate: bool = True) -> Membership:

@@ -13,6 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from driven_clock import hurry
 from mail_server import Mailbox, mail_server
+from memory_store import MemoryStore
 from stream_server import tcp_server
 from three_nodes import until
 
@@ -26,7 +27,6 @@ from kvorum.notifications.service import full_name
 from kvorum.notifications.states import KEY, TargetStates, published
 from kvorum.notifications.waiting import MAX_USERS_MAILS, Waiting
 from kvorum.notifications.wording import notification
-from kvorum.store.memory import MemoryStore
 
 EVENT = Event("fencing", "error", {"hostname": "n3"}, {"node": "n3"})
 

@@ -6,6 +6,7 @@ import base64
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.backup.methods.vzdump import VzdumpParameters
@@ -18,7 +19,6 @@ from kvorum.notifications import webhook
 from kvorum.notifications.methods import endpoints
 from kvorum.notifications.model import Notification
 from kvorum.notifications.notifier import configuration
-from kvorum.store.memory import MemoryStore
 
 METHODS = {(each.verb, each.path): each for each in all_methods()}
 PATH = "/cluster/notifications"

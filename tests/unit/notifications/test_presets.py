@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from chat_services import chat_services
 from mail_server import Mailbox, mail_server
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError, ParameterError
@@ -24,7 +25,6 @@ from kvorum.notifications.model import Notification
 from kvorum.notifications.notifier import configuration
 from kvorum.notifications.senders import Senders
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 MARKUP = '<!channel> @everyone *a* _b_ `c` [d](http://e.example) &amp; "f" \\ {{secrets.token}} ö 🎉'
 FAILED = Notification("Backup failed", "No space left", "error", 1_773_435_604, {"type": "vzdump"})

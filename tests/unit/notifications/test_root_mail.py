@@ -9,6 +9,7 @@ from email.message import EmailMessage
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
 from kvorum.notifications import mail, wording
@@ -16,7 +17,6 @@ from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.model import Event, Notification
 from kvorum.notifications.root_mail import aliases, message, receive, setup, spool
 from kvorum.notifications.senders import Senders
-from kvorum.store.memory import MemoryStore
 
 
 class Way:

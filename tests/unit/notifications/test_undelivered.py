@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.notifications import Event
 from kvorum.notifications.problems import undelivered
 from kvorum.notifications.states import TargetStates
 from kvorum.notifications.waiting import Waiting
 from kvorum.notifications.wording import notification
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.mark.parametrize(

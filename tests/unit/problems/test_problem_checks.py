@@ -14,6 +14,7 @@ import msgspec
 import pytest
 from driven_clock import hurry, settle
 from guests_world import NodeView
+from memory_store import MemoryStore
 
 from kvorum.core import features
 from kvorum.core.paths import Paths
@@ -25,7 +26,6 @@ from kvorum.problems.checks import clock, host_name, packages, port_listener, po
 from kvorum.problems.checks.host_name import Names
 from kvorum.storage import Storages, statistics
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 FRESH = Names("n1", "n1", ["127.0.1.1"], ["192.0.2.1"], None)
 """The names of a server as Debian's installer leaves it."""

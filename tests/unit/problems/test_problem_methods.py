@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
+from memory_store import MemoryStore
 from problem_world import ANNA, ROOT, Cluster, rows, with_guests
 
 from kvorum.cli.arguments import Presentation
@@ -20,7 +21,6 @@ from kvorum.problems import report
 from kvorum.problems.checks import storages
 from kvorum.problems.listing import MAX_ENTRIES
 from kvorum.storage import StorageRecord, Storages, statistics
-from kvorum.store.memory import MemoryStore
 
 
 def fault(object: Object, code: str = "fault", severity: Severity = Severity.WARNING) -> Problem:

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from driven_clock import elapse
+from memory_store import MemoryStore
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
@@ -16,7 +17,6 @@ from kvorum.core.problems import Checks, Object, Problem, Severity
 from kvorum.problems import report
 from kvorum.problems.runner import Runner
 from kvorum.store import Membership
-from kvorum.store.memory import MemoryStore
 
 FAULT = Problem("some-fault", Severity.ERROR, Object.node("n1"), "It fails.", "Mend it.")
 NEVER_S = 3600.0

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+from memory_store import MemoryStore
+
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.ha.outlook.prospects import Prospects
@@ -12,7 +14,6 @@ from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.problems import find_problems
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.storage import StorageRecord, statistics
-from kvorum.store.memory import MemoryStore
 
 
 async def test_a_guest_with_a_job_is_a_problem_until_it_has_a_recent_backup() -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+from memory_store import MemoryStore
+
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.ha.outlook.prospects import Prospects
@@ -13,7 +15,6 @@ from kvorum.protection import backup_lists, overdue_notices
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.storage import StorageRecord, statistics
-from kvorum.store.memory import MemoryStore
 
 NOW = int(time.time())
 OLD = NOW - 9 * 86400

@@ -7,6 +7,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import msgspec
+from memory_store import MemoryStore
 
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -16,7 +17,6 @@ from kvorum.replication.transfer.announcement import Announcement
 from kvorum.replication.transfer.contents import Announced
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import VALUE_BYTES
-from kvorum.store.memory import MemoryStore
 
 
 def replicas(count: int) -> list[Replica]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
@@ -20,7 +21,6 @@ from kvorum.replication.jobs.freshness_reader import (
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership, Write
-from kvorum.store.memory import MemoryStore
 
 AT = 1_800_000_000.0
 CONFIG = "smbios1: uuid=0f0e0d0c-0000-4000-8000-000000000001\nscsi0: local:100/vm-100-disk-0.qcow2\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -12,7 +13,6 @@ from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import config_path
 from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.replication.jobs.marks import Marks
-from kvorum.store.memory import MemoryStore
 
 START = Operation(Kind.START, 100, Origin.USER)
 

@@ -14,6 +14,7 @@ import msgspec
 import pytest
 from built import services_in
 from driven_clock import elapse
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.core import clock
@@ -36,7 +37,6 @@ from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 STORAGES = """\
 dir: local

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.replication.copies import off_nodes
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 def members(*names: str, offline: str = "") -> Membership:

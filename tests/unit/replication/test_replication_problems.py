@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+from memory_store import MemoryStore
+
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
@@ -11,7 +13,6 @@ from kvorum.replication.jobs.problems import NO_REPLICA_S, OutdatedReplicas, fin
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 
 async def cluster() -> MemoryStore:

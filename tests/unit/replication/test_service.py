@@ -11,6 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 from built import services_in
 from driven_clock import elapse
+from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -21,7 +22,6 @@ from kvorum.replication.jobs.following import Follower
 from kvorum.replication.transfer import announcement
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.target import Receiver
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.fixture

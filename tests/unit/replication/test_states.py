@@ -6,6 +6,7 @@ import json
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.guests import disk_ids
 from kvorum.replication.copies import failover, legacy, primary
@@ -17,7 +18,6 @@ from kvorum.replication.copies.record import Copy, Record, Role, Sync
 from kvorum.replication.copies.states import MAX_TIMELINES, History, Relation, relation
 from kvorum.replication.copies.survey import Holding, KeptCopy, Survey
 from kvorum.replication.transfer.replica import Point, Replica
-from kvorum.store.memory import MemoryStore
 
 DISK = "local:100/vm-100-disk-0.qcow2"
 ENTRY = {"vmid": 100, "job": "100-0", "lost_s": 5.0, "settled": True, "volumes": {"scsi0": DISK}}

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from built import services_in
+from memory_store import MemoryStore
 
 import kvorum
 from kvorum.access import AccessAuthority, Authentication, Keys
@@ -19,7 +20,6 @@ from kvorum.interface import Services
 from kvorum.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.pveproxy import proxy_services
-from kvorum.store.memory import MemoryStore
 
 LOOK_UP = re.compile(r"(?:\.service|services\.get)\(([A-Z]\w+)\)")
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from declared_files import renamed
+from memory_store import MemoryStore
 from method_world import World
 
 from kvorum.cluster.keys.node_files import ensure_node_files
@@ -22,7 +23,6 @@ from kvorum.operations.vm.methods import configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store
 from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import scheduler
 
 N1, N2 = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}), ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})

@@ -10,6 +10,7 @@ import pytest
 from built import daemon_in
 from driven_clock import settle
 from fresh_process import modules_after, pvedaemon_modules
+from memory_store import MemoryStore
 
 from kvorum.backup.jobs import overdue
 from kvorum.backup.vzdump.hold import Holds
@@ -30,7 +31,6 @@ from kvorum.server.activation import Components
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.server.components import COMPONENTS
 from kvorum.storage import Storages
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import scheduler
 
 FAILOVER = {"ha", "replication", "firewall"}

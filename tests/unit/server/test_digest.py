@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from built import services_in
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.cli.declarations import all_methods
@@ -19,7 +20,6 @@ from kvorum.operations.vm.methods.configuration import ConfigParameters
 from kvorum.operations.vm.methods.reading import ReadParameters
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
-from kvorum.store.memory import MemoryStore
 
 METHODS_WITH_DIGEST = """
 POST /nodes/{node}/hosts

@@ -4,11 +4,11 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.ha.daemons.crm import Crm
 from kvorum.server import ha_crm
-from kvorum.store.memory import MemoryStore
 
 
 async def test_the_daemon_ends_when_its_work_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

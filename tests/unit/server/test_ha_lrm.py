@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.ha.daemons import leaving, watchdog_devices
@@ -14,7 +15,6 @@ from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.daemons.watchdog import Watchdog
 from kvorum.ha.fencing.watchdogs import Driver
 from kvorum.server import ha_lrm
-from kvorum.store.memory import MemoryStore
 from kvorum.systemd.descriptors import DescriptorStore
 
 

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 from built import daemon_in
-
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 
 @pytest.mark.parametrize("lazy", [True, False], ids=["empty", "with all components loaded"])

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 from built import daemon_in
+from memory_store import MemoryStore
 from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
@@ -23,7 +24,6 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.server.build import Daemon
-from kvorum.store.memory import MemoryStore
 
 CONF = "nodes/n1/qemu-server/100.conf"
 JOB = {"replication.cfg": "local: 100-0\n\ttarget n2\n"}

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from built import daemon_in
+from memory_store import MemoryStore
 
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmConfig
@@ -45,7 +46,6 @@ from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.config import StorageConfig
 from kvorum.store import Edit, Member, Membership, Store
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import jobs_of_type
 from kvorum.vm.passthrough import mappings

@@ -10,11 +10,11 @@ import sys
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 from server_fixtures import free_port
 
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
-from kvorum.store.memory import MemoryStore
 
 PROBE = r"""
 import asyncio, json, pickle, re, sys
@@ -22,7 +22,7 @@ from kvorum.server import pveproxy
 from aiohttp import ClientSession, web
 from kvorum.interface import Router, Trait
 from kvorum.server.listen import on_unix_socket
-from kvorum.store.memory import MemoryStore
+from memory_store import MemoryStore
 
 async def pvedaemon(request):
     return web.Response(status=202)
@@ -86,7 +86,8 @@ def loaded(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     root = tmp_path_factory.mktemp("proxy")
     with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
         order = pickle.dumps((Paths.under(root), free_port(), FILES | runner.run(keys(root)), READS))
-    return json.loads(subprocess.check_output([sys.executable, "-c", PROBE], input=order))
+    shared = Path(__file__).parents[2] / "shared"
+    return json.loads(subprocess.check_output([sys.executable, "-c", PROBE], input=order, cwd=shared))
 
 
 def test_neither_forwarding_nor_a_refusal_loads_a_method(loaded: dict[str, list[str]]) -> None:

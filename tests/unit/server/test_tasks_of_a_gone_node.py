@@ -4,9 +4,9 @@ import time
 from typing import TYPE_CHECKING
 
 import msgspec
+from memory_store import MemoryStore
 
 from kvorum.core.ids import Upid
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks.record import TaskRecord, row
 
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
+from memory_store import MemoryStore
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
@@ -18,7 +19,6 @@ from kvorum.storage.fetch import fetching, query_file_info, redact_url
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.store.memory import MemoryStore
 
 DATA = b"0123456789" * 300_000
 

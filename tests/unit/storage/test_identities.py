@@ -5,13 +5,13 @@ from __future__ import annotations
 import datetime
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.join.guest_import import GuestImport, brought_identities, read_import
 from kvorum.core.ids import VolumeId
 from kvorum.storage import identities, prune
 from kvorum.storage.kinds.restic.catalog import Record, SnapshotRow, catalog_of, data_tags
 from kvorum.storage.model import Volume
-from kvorum.store.memory import MemoryStore
 
 MINE, OTHER = f"1000-{'a' * 16}", f"500-{'b' * 16}"
 CONFIG = "nodes/n1/qemu-server/100.conf"

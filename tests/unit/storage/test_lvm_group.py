@@ -11,6 +11,7 @@ import lvm_facts
 import pytest
 from fake_lvm import FakeLvm
 from lvm_facts import plain_group
+from memory_store import MemoryStore
 
 from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
@@ -18,7 +19,6 @@ from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.lvm import commands, group, health, report, reporter
 from kvorum.storage.kinds.lvm.report import Logical, Report
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.store.memory import MemoryStore
 
 
 @pytest.fixture

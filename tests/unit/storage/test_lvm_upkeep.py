@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from fake_lvm import MIB, FakeLvm
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.storage import StorageError, StorageKind, Storages, service
@@ -16,7 +17,6 @@ from kvorum.storage.host import guest_devices
 from kvorum.storage.kinds.lvm import archive, commands, health, remedies, reporter
 from kvorum.storage.kinds.lvm.report import Logical, Report
 from kvorum.storage.problems import find_problems
-from kvorum.store.memory import MemoryStore
 
 GIB = 1 << 30
 ENTRIES = "lvmthin: thin\n\tvgname pve\n\tthinpool data\n\nlvm: thick\n\tvgname pve\n"

@@ -11,6 +11,7 @@ import psutil
 import pytest
 from driven_clock import hurry
 from file_server import FileServer
+from memory_store import MemoryStore
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -25,7 +26,6 @@ from kvorum.storage.kinds.network import scan
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.problems import find_problems
-from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
 NFS = {"server": "192.0.2.10", "export": "/volume1/vms"}

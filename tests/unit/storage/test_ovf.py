@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from memory_store import MemoryStore
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -19,7 +20,6 @@ from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.images import inspection
 from kvorum.storage.imports import ova, ovf, ovf_xml
 from kvorum.storage.imports.ovf import Appliance, ApplianceDisk
-from kvorum.store.memory import MemoryStore
 
 RASD = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData"
 

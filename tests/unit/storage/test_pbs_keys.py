@@ -6,6 +6,7 @@ import json
 
 import pytest
 from backup_server import SECRET, backup_server, fingerprint_of, key_file, master_key
+from memory_store import MemoryStore
 from storage_api import ROUTER, World
 
 from kvorum.cli.failures import UsageFailure
@@ -16,7 +17,6 @@ from kvorum.storage import StorageError
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.keys import Key, KeyFile
 from kvorum.store import Member, Membership, edit_files
-from kvorum.store.memory import MemoryStore
 
 A, B = (hashlib.sha256(name).digest() for name in (b"a", b"b"))
 FILE, CONTENT = "priv/storage/pbs.enc", "/nodes/n1/storage/pbs/content"

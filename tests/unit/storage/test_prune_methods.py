@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import ParameterError, PermissionDenied
@@ -14,7 +15,6 @@ from kvorum.interface import Authority, Context, Identity, Services
 from kvorum.storage import Storages
 from kvorum.storage.errors import StorageConfigError
 from kvorum.storage.methods.prune import PruneParameters, preview, remove
-from kvorum.store.memory import MemoryStore
 
 DAYS = ("2026_05_01", "2026_05_02", "2026_05_03")
 

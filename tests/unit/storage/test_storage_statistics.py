@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.core.paths import Paths
@@ -14,7 +15,6 @@ from kvorum.storage import StorageRecord, Storages, read_records, service, stora
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.statistics import KEY, collect
-from kvorum.store.memory import MemoryStore
 
 
 def config(tmp_path: Path) -> str:

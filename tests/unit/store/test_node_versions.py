@@ -12,6 +12,7 @@ from collections.abc import Mapping
 import msgspec
 import pytest
 from driven_clock import elapse
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 import kvorum
@@ -27,7 +28,6 @@ from kvorum.core.features import (
     version_file_path,
 )
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 from kvorum.store.node_versions import need_feature, node_versions, update_version_files
 
 NAMES = ("n1", "n2", "n3")

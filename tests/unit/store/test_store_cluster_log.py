@@ -7,6 +7,7 @@ import json
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.store import VALUE_BYTES, ClusterLog, Severity, StoreClient, cluster_log, log_entries
@@ -14,7 +15,6 @@ from kvorum.store.cluster_log import KEY, MAX_LOG_ENTRIES, merged
 from kvorum.store.daemon import running_store
 from kvorum.store.fuse.virtual_files import VirtualFiles
 from kvorum.store.group.membership import MembershipSource
-from kvorum.store.memory import MemoryStore
 
 
 async def publish_once(store: MemoryStore, log: ClusterLog) -> None:

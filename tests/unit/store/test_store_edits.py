@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.access.methods import groups
@@ -30,7 +31,6 @@ from kvorum.replication.methods import jobs as replication_jobs
 from kvorum.storage import Storages
 from kvorum.storage.methods import storages
 from kvorum.store import Delete, Edit, Expect, Member, Membership, Operation, edit_file, edit_files
-from kvorum.store.memory import MemoryStore
 
 WRITERS = range(100, 120)
 

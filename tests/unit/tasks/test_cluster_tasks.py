@@ -2,11 +2,11 @@ import asyncio
 from pathlib import Path
 
 import msgspec
+from memory_store import MemoryStore
 
 from kvorum.core.reconciler import Signal
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.cluster_tasks import cluster_rows, publisher

@@ -11,12 +11,12 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.store import Membership
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due, next_run
 from kvorum.tasks.scheduler import (
     LocalJobStateStore,

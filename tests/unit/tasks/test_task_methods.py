@@ -4,13 +4,13 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.core.error_codes import Cause, CodedText, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, PermissionDenied
 from kvorum.interface import Context, Identity, NoParameters, Page, Services, TaskLog, Work
 from kvorum.store.cluster_log import ClusterLog
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner, methods
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.cluster_tasks import KEY

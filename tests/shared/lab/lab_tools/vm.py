@@ -35,6 +35,7 @@ PYTHON = "/usr/lib/kvorum/bin/python"
 BOOT_S = 180.0
 """The time limit for a boot, in seconds. Booting usually takes 10 s, but a busy host needs much longer."""
 COMMAND_S = 120.0
+_STORE = Path(__file__).parents[2] / "memory_store.py"
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
     "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on "
@@ -136,8 +137,10 @@ class Vm:
         return self.run("sh", "-euc", script, **options).stdout
 
     def python(self, script: str, *arguments: str, **options: Any) -> str:
-        """Run a Python script that may import Kvorum, and return its output."""
-        return self.run(PYTHON, "-", *arguments, input=script, **options).stdout
+        """Run a Python script that may import Kvorum and ``memory_store``, and return its output."""
+        if _STORE.stem in script:
+            self.shell(f"mkdir -p /opt; cat >/opt/{_STORE.name}", input=_STORE.read_text())
+        return self.run("env", "PYTHONPATH=/opt", PYTHON, "-", *arguments, input=script, **options).stdout
 
     def start_udev(self) -> None:
         """Start udev unless it runs. It creates the links in /dev, such as /dev/zvol and /dev/disk."""

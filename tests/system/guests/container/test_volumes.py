@@ -23,6 +23,7 @@ import pytest
 from built import daemon_in
 from child_processes import children_with
 from guests_world import Lines
+from memory_store import MemoryStore
 from plain_containers import held_elsewhere
 from tenants import Rights
 from three_nodes import until
@@ -46,7 +47,6 @@ from kvorum.operations.container.upkeep import Upkeep
 from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
-from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),

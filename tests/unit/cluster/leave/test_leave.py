@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from driven_clock import elapse
+from memory_store import MemoryStore
 
 from kvorum.access import read_users
 from kvorum.cluster.host import Host
@@ -26,7 +27,6 @@ from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Delete, Member, Membership
-from kvorum.store.memory import MemoryStore
 
 N1 = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})
 N3 = ConfiguredNode("n3", 3, 1, {0: "10.0.0.3"})

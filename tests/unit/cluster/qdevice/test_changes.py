@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from driven_clock import hurry
+from memory_store import MemoryStore
 from qnetd_authority import Authority
 
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Request, Signed
@@ -24,7 +25,6 @@ from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Peers
 from kvorum.store import Member, Membership
-from kvorum.store.memory import MemoryStore
 
 AUTHORITY = Authority()
 REQUEST = Request.make("home")  # shared, because generating a key takes a third of a second

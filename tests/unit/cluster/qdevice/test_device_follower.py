@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Bundle
 from kvorum.cluster.qdevice.device import Device, with_device
@@ -15,7 +16,6 @@ from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.store import Delete
-from kvorum.store.memory import MemoryStore
 
 WITHOUT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
 WITH = with_device(WITHOUT, Device("10.0.0.9", "ffsplit", 1))

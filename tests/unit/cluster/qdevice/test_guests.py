@@ -9,6 +9,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from memory_store import MemoryStore
 
 from kvorum.cluster.qdevice.guests import (
     Guest,
@@ -18,7 +19,6 @@ from kvorum.cluster.qdevice.guests import (
     node_of_guest_at,
     resolve_addresses,
 )
-from kvorum.store.memory import MemoryStore
 
 MAC = "bc:24:11:00:00:07"
 ARP = f"""IP address       HW type     Flags       HW address            Mask     Device

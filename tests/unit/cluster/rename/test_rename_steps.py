@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from built import Nobody, substitute
+from memory_store import MemoryStore
 from msgspec.structs import replace
 
 from kvorum.cluster.fencing import Fencing
@@ -35,7 +36,6 @@ from kvorum.replication.copies import failover, legacy
 from kvorum.replication.copies.record import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
-from kvorum.store.memory import MemoryStore
 from kvorum.store.rename_marker import RENAMING, listed_name
 from kvorum.tasks import TaskRunner
 

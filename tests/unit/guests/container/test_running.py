@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from built import daemon_in
+from memory_store import MemoryStore
 
 from kvorum.container import running
 from kvorum.container.lxc import staging
@@ -20,7 +21,6 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.status.row import guest_row
 from kvorum.lifecycle import container_runner as runner
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.store.memory import MemoryStore
 
 TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"
 CONFIG = ContainerConfig.parse(200, TEXT, "nodes/n1/lxc/200.conf")
