@@ -34,7 +34,7 @@ import asyncio, json, subprocess, sys
 from unittest.mock import Mock
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links import tap
-from kvorum.node import network, network_taps
+from kvorum.network import kernel, taps
 from kvorum.network.host import NetworkHost
 
 def show(*command):
@@ -46,14 +46,14 @@ def state():
     return {"links": links, "vlans": vlans}
 
 async def main():
-    tap.DEADLINE_S = network.DEADLINE_S = 200.0  # an emulated processor is slow
+    tap.DEADLINE_S = kernel.DEADLINE_S = 200.0  # an emulated processor is slow
     for key, nic in VmConfig.parse(100, sys.argv[1]).nics.items():
         await tap.open_tap(100, key, nic)
     host, states = NetworkHost(), [state()]
     before = await host.running()
     subprocess.run(["sh", "-ec", sys.argv[2]], check=True)
     states.append(state())
-    await host.run(network_taps.reconnect([before], await host.running())[0], Mock())
+    await host.run(taps.reconnect([before], await host.running())[0], Mock())
     print(json.dumps([*states, state()]))
 
 asyncio.run(main())
