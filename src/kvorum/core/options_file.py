@@ -41,11 +41,6 @@ class OptionsFile:
         return "".join(f"{unquote(plain_text.readable(line))}\n" for line in texts)
 
     @property
-    def lines(self) -> tuple[str, ...]:
-        """All lines after the description, without their newlines."""
-        return tuple(line.rstrip("\r\n") for line in self.body)
-
-    @property
     def values(self) -> dict[str, str]:
         """The options in the order of the file. If a key is repeated, the last value counts."""
         return {key: value for key, value in map(_option, self.body) if key}

@@ -1,4 +1,4 @@
-"""Wraps Corosync's cfg service, which reloads the configuration, stops nodes and looks up addresses."""
+"""Wraps Corosync's cfg service, which reloads the configuration and looks up addresses."""
 
 from __future__ import annotations
 
@@ -33,10 +33,6 @@ class Cfg(Handle):
         Errors on other nodes are not reported.
         """
         self._call("corosync_cfg_reload_config")
-
-    def kill_node(self, nodeid: int, reason: str) -> None:
-        """Tell Corosync on the given node to leave the cluster and exit."""
-        self._call("corosync_cfg_kill_node", nodeid, reason.encode())
 
     def addresses(self, nodeid: int) -> tuple[str, ...]:
         """Returns a node's addresses, one per link. Raises ``CorosyncNotFound`` for an unknown node."""

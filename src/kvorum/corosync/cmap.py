@@ -1,4 +1,4 @@
-"""Reads, sets, lists and tracks the keys in Corosync's configuration map (cmap_overview(3)).
+"""Reads, lists and tracks the keys in Corosync's configuration map (cmap_overview(3)).
 
 Corosync's statistics are read in the same way, from a second map. Values are converted to Python types:
 ``int``, ``float``, ``str``, and ``bytes`` for binary data.
@@ -102,20 +102,6 @@ class Cmap(Handle):
         except CorosyncNotFound:
             return default
         return value.decode("utf-8", "replace") if isinstance(value, bytes) else str(value)
-
-    def set(self, key: str, value: Value, kind: Kind) -> None:
-        """Set a key to ``value``, and store it with the type ``kind``."""
-        if kind is Kind.STRING:
-            data = str(value).encode()
-        elif kind is Kind.BINARY:
-            data = value if isinstance(value, bytes) else str(value).encode()
-        else:
-            data = struct.pack(_FORMATS[kind], value)
-        self._call("cmap_set", key.encode(), ffi.from_buffer(data), len(data), int(kind))
-
-    def delete(self, key: str) -> None:
-        """Remove a key. Raises ``CorosyncNotFound``."""
-        self._call("cmap_delete", key.encode())
 
     def keys(self, prefix: str = "") -> Iterator[str]:
         """Yields all keys that begin with ``prefix``."""

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 _MODEL_V1 = 1
 _DELIVER_INITIAL_TOTEM_CONF = 1
 _TYPE_AGREED = 2
-_MEMBERS_MAX = 128
 _NAME_MAX_BYTES = 128
 
 
@@ -159,13 +158,6 @@ class Cpg(Handle):
         value = ffi.new("uint32_t *")
         self._call("cpg_max_atomic_msgsize_get", value)
         return int(value[0])
-
-    def members(self, group: str) -> tuple[Address, ...]:
-        """Returns the current members of a group, as far as this node's Corosync knows."""
-        addresses = ffi.new(f"struct cpg_address[{_MEMBERS_MAX}]")
-        count = ffi.new("int *", _MEMBERS_MAX)
-        self._call("cpg_membership_get", _name(group), addresses, count)
-        return tuple(Address(addresses[i].nodeid, addresses[i].pid) for i in range(count[0]))
 
     def _callback(self, kind: str, function: Callable[..., None]) -> Any:
         callback = ffi.callback(kind, function)

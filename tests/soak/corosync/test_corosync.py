@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from collections.abc import Callable, Iterator
 
 import corosync_ring as rings
@@ -20,10 +21,43 @@ from kvorum.corosync import (
     RingId,
     Votequorum,
 )
-from kvorum.corosync.cmap import Kind, Map
-from kvorum.corosync.cpg import Address, Cpg, Departure, Reason
+from kvorum.corosync.cmap import _FORMATS, Kind, Map, Value
+from kvorum.corosync.cpg import Address, Cpg, Departure, Reason, _name
+from kvorum.corosync.native.library import ffi
 
 pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable())
+
+
+_MEMBERS_MAX = 128
+
+
+def group_members(cpg: Cpg, group: str) -> tuple[Address, ...]:
+    """Returns the current members of a group, as far as this node's Corosync knows."""
+    addresses = ffi.new(f"struct cpg_address[{_MEMBERS_MAX}]")
+    count = ffi.new("int *", _MEMBERS_MAX)
+    cpg._call("cpg_membership_get", _name(group), addresses, count)
+    return tuple(Address(addresses[i].nodeid, addresses[i].pid) for i in range(count[0]))
+
+
+def kill_node(cfg: Cfg, nodeid: int, reason: str) -> None:
+    """Tell Corosync on the given node to leave the cluster and exit."""
+    cfg._call("corosync_cfg_kill_node", nodeid, reason.encode())
+
+
+def set_key(cmap: Cmap, key: str, value: Value, kind: Kind) -> None:
+    """Set a key to ``value``, and store it with the type ``kind``."""
+    if kind is Kind.STRING:
+        data = str(value).encode()
+    elif kind is Kind.BINARY:
+        data = value if isinstance(value, bytes) else str(value).encode()
+    else:
+        data = struct.pack(_FORMATS[kind], value)
+    cmap._call("cmap_set", key.encode(), ffi.from_buffer(data), len(data), int(kind))
+
+
+def delete_key(cmap: Cmap, key: str) -> None:
+    """Remove a key. Raises ``CorosyncNotFound``."""
+    cmap._call("cmap_delete", key.encode())
 
 
 @pytest.fixture
@@ -72,7 +106,7 @@ async def test_every_member_gets_all_messages_in_one_order(ring: object) -> None
         await log.until(lambda log=log: log.changes and len(log.changes[-1][0]) == 3)
         await log.until(lambda log=log: log.rings)
         assert log.rings[0][1] == (1, 2, 3)
-    assert [a.nodeid for a in members[1].members("kv-order")] == [1, 2, 3]
+    assert [a.nodeid for a in group_members(members[1], "kv-order")] == [1, 2, 3]
 
     async def send_all(number: int) -> None:
         for count in range(100):
@@ -244,9 +278,9 @@ def test_cmap_keys_are_read_set_listed_and_tracked(ring: object) -> None:
             (Kind.BINARY, b"\0\1"),
             (Kind.DOUBLE, 0.5),
         ]:
-            cmap.set(f"kvtest.{kind.name.lower()}", value, kind)
+            set_key(cmap, f"kvtest.{kind.name.lower()}", value, kind)
             assert cmap.get(f"kvtest.{kind.name.lower()}") == value
-        cmap.delete("kvtest.uint32")
+        delete_key(cmap, "kvtest.uint32")
         while cmap.dispatch():
             pass
         assert changes[0] == ("kvtest.uint32", 7, None)
@@ -273,7 +307,7 @@ def test_a_reload_brings_new_votes_and_a_killed_node_leaves(ring: object) -> Non
         ring.wait_members(1, [1, 2, 3])
         changed = votes.info()
         assert (changed.total, changed.quorum) == (4, 3)
-        cfg.kill_node(3, "test")
+        kill_node(cfg, 3, "test")
         ring.wait_members(1, [1, 2])
         ring.nodes[3].process.wait(timeout=10)
 

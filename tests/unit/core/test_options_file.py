@@ -11,11 +11,16 @@ from kvorum.core.sections import parse
 TEXT = "# Rack 7%0A\n#second\nkeyboard: de\n\n# a remark\nnew-thing: x:y\nmax_workers: 4\n"
 
 
+def lines_of(file: OptionsFile) -> tuple[str, ...]:
+    """All lines after the description, without their newlines."""
+    return tuple(line.rstrip("\r\n") for line in file.body)
+
+
 def test_unchanged_lines_stay_as_they_are() -> None:
     file = OptionsFile.parse(TEXT)
     assert file.values == {"keyboard": "de", "new-thing": "x:y", "max_workers": "4"}
     changed = file.changed({"keyboard": "fr", "language": "fr"}, ["max_workers"])
-    assert changed.lines == ("keyboard: fr", "", "# a remark", "new-thing: x:y", "language: fr")
+    assert lines_of(changed) == ("keyboard: fr", "", "# a remark", "new-thing: x:y", "language: fr")
 
 
 def test_a_description_survives_being_written_whatever_is_in_it() -> None:
@@ -55,4 +60,4 @@ def test_deleting_options_keeps_the_description_and_the_comments(
     old = OptionsFile.parse(end.join(lines))
     new = OptionsFile.parse(old.changed({}, delete).render())
     assert new.description == old.description
-    assert new.lines.count("# note") == old.lines.count("# note")
+    assert lines_of(new).count("# note") == lines_of(old).count("# note")

@@ -17,6 +17,21 @@ from kvorum.store.group.membership import standalone
 from kvorum.store.ipc import messages
 
 
+async def restore(client: StoreClient, path: str, number: int, *, who: str = "") -> int:
+    """Restore ``path`` to its state before revision ``number``.
+
+    If the file did not exist before that revision, it is deleted. Returns the store's new version. Raises
+    ``Conflict`` if someone else changes the file at the same time. Also raises the errors of ``revision``
+    and ``transact``.
+    """
+    before = (await client.revision(path, number)).before
+    current = client._tree.read(path)
+    expect = Expect(path, None) if current is None else Expect.of(current)
+    if before is None and current is None:
+        return client._version
+    return await client.transact([Delete(path) if before is None else Write(path, before)], [expect], who=who)
+
+
 @pytest.fixture
 def paths(tmp_path: Path) -> Paths:
     return Paths.under(tmp_path)
@@ -181,10 +196,10 @@ async def test_a_files_history_is_listed_and_a_change_is_undone(paths: Paths) ->
             ("root@pam", None, "n1"),
         ]
         assert (await client.revision("f", history[0].number)).before == b"two"
-        await client.restore("f", history[1].number, who="root@pam")
+        await restore(client, "f", history[1].number, who="root@pam")
         file = client.read("f")
         assert file is not None and file.data == b"one"
-        await client.restore("f", history[2].number)
+        await restore(client, "f", history[2].number)
         assert client.read("f") is None
         with pytest.raises(KvorumError, match="no revision 99999"):
             await client.revision("f", 99999)
@@ -197,7 +212,7 @@ async def test_restoring_an_unknown_revision_changes_nothing(paths: Paths, numbe
         await client.write("f", b"one")
         await client.write("f", b"two")
         with pytest.raises(KvorumError, match=f"no revision {number}"):
-            await client.restore("f", number)
+            await restore(client, "f", number)
         file = client.read("f")
         assert file is not None and file.data == b"two"
 

@@ -13,7 +13,7 @@ import msgspec
 
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.core.reconciler import Reconciler
-from kvorum.store.api import Change, Delete, Expect, File, Membership, Operation, Store, Write, check_value
+from kvorum.store.api import Change, Expect, File, Membership, Operation, Store, check_value
 from kvorum.store.ipc import messages
 from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import check_lease
@@ -214,22 +214,6 @@ class StoreClient(Store):
                 f"the history of '{path}' has no revision {number} on this node: it does not exist"
             )
         return revisions[0]
-
-    async def restore(self, path: str, number: int, *, who: str = "") -> int:
-        """Restore ``path`` to its state before revision ``number``.
-
-        If the file did not exist before that revision, it is deleted. Returns the store's new version. Raises
-        ``Conflict`` if someone else changes the file at the same time. Also raises the errors of ``revision``
-        and ``transact``.
-        """
-        before = (await self.revision(path, number)).before
-        current = self._tree.read(path)
-        expect = Expect(path, None) if current is None else Expect.of(current)
-        if before is None and current is None:
-            return self._version
-        return await self.transact(
-            [Delete(path) if before is None else Write(path, before)], [expect], who=who
-        )
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return self._values.of(key)
