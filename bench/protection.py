@@ -43,8 +43,8 @@ from kvorum.protection.problems import find_problems
 from kvorum.protection.verdict import Level
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.transfer import announcement, contents
-from kvorum.storage import StorageRecord
 from kvorum.storage import statistics as storage_statistics
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership
 
 NODES = [f"n{number}" for number in range(1, 33)]

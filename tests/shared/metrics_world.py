@@ -27,8 +27,8 @@ from kvorum.metrics.exporter import Exporter
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.problems import report
-from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership
 
 SERVERS = "/cluster/metrics/server"

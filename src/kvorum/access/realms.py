@@ -52,11 +52,6 @@ class Realm(ABC):
         self.name = name
         self.comment = comment
 
-    @property
-    @abstractmethod
-    def type(self) -> str:
-        """The kind of the realm: ``pam``, ``pve``, ``ldap``, …"""
-
     @abstractmethod
     async def check(self, user: str, password: str) -> None:
         """Check the password of ``user`` (a name without realm).
@@ -80,10 +75,6 @@ class PamRealm(Realm):
         super().__init__("pam", "Linux PAM standard authentication")
         self._service = service or pam_service()
         self._semaphore = asyncio.Semaphore(_MAX_PARALLEL_PAM_CHECKS)
-
-    @property
-    def type(self) -> str:
-        return "pam"
 
     async def check(self, user: str, password: str) -> None:
         if "\0" in user or "\0" in password:
@@ -136,10 +127,6 @@ class PveRealm(Realm):
     def __init__(self, store: Store) -> None:
         super().__init__("pve", "Kvorum authentication server")
         self._store = store
-
-    @property
-    def type(self) -> str:
-        return "pve"
 
     async def check(self, user: str, password: str) -> None:
         file = self._store.read(SHADOW)
@@ -222,10 +209,6 @@ class GeneratedPassword(Realm):
         super().__init__("pam", "The password that 'kvorum serve' shows")
         self._user = user
         self._password = password
-
-    @property
-    def type(self) -> str:
-        return "pam"
 
     async def check(self, user: str, password: str) -> None:
         matches = hmac.compare_digest(password.encode("utf-8", "replace"), self._password.encode())

@@ -22,9 +22,9 @@ from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.programs import Ending, Process
 from kvorum.core.sandbox import Sandbox
-from kvorum.storage import Source, has_file
+from kvorum.storage import Source
 from kvorum.storage.images import qemu_img
-from kvorum.storage.images.protocol import protocol_options
+from kvorum.storage.images.protocol import has_file, protocol_options
 
 PROGRAM = "qemu-storage-daemon"
 _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")

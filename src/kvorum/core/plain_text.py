@@ -145,3 +145,8 @@ def listed(names: Iterable[str], limit: int = 5) -> str:
     if len(words) > limit:
         words[limit:] = [f"{len(words) - limit} more"]
     return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
+
+
+def mib(size_bytes: int) -> str:
+    """Returns a size such as ``1.5 MiB``."""
+    return f"{size_bytes / (1 << 20):.1f} MiB"

@@ -31,7 +31,7 @@ from kvorum.problems import findings, report
 from kvorum.problems.listing import Rights, may_see
 from kvorum.protection.verdict import Verdict
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.storage import read_records as read_storages
+from kvorum.storage.statistics import read_records as read_storages
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)

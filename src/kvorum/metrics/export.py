@@ -7,7 +7,7 @@ from typing import Literal, TypedDict
 
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 
 _NODE = {
     "uptime": "uptime", "cpu_current": "cpu", "cpu_iowait": "wait", "cpu_max": "maxcpu", "mem_used": "mem",

@@ -14,7 +14,7 @@ from kvorum.metrics.catalog import Row, Table
 from kvorum.node.record import NodeRecord
 from kvorum.protection.verdict import Code, Level, Verdict
 from kvorum.replication.jobs.freshness import Freshness
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 
 CLOCK_SKEW_S = 60.0

@@ -31,9 +31,10 @@ from kvorum.node import record, resources
 from kvorum.node.pools import pool_of_guest
 from kvorum.node.record import NodeRecord
 from kvorum.node.resources import NO_NOTE, Note, Snapshot
-from kvorum.storage import StorageConfig, StorageEntry, StorageError, StorageRecord
+from kvorum.storage import StorageConfig, StorageEntry, StorageError
 from kvorum.storage.config import FILE as STORAGE_CONFIG
 from kvorum.storage.statistics import KEY as STORAGES
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import File, Membership, Store
 
 Published = Mapping[str, bytes]

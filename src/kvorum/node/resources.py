@@ -21,7 +21,8 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
-from kvorum.storage import StorageEntry, StorageRecord
+from kvorum.storage import StorageEntry
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 
 NEXT_ID_END = 1_000_000

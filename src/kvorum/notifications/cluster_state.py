@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from kvorum.notifications.model import Event
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 
 LOST_AFTER_S = 300.0

@@ -17,7 +17,7 @@ from kvorum.notifications.conditions import INTERVAL_S, Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.notifications.root_mail.spool import RootMail
-from kvorum.storage import read_records
+from kvorum.storage.statistics import read_records
 from kvorum.store import Store
 
 HOSTS = Path("/etc/hosts")

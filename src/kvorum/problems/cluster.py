@@ -16,7 +16,7 @@ from kvorum.core.features import NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications.cluster_state import FULL_USAGE
 from kvorum.problems import report
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 
 _REPORTS_SINCE = "0.3"

@@ -14,9 +14,10 @@ from kvorum.problems.causes import Surroundings
 from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
 from kvorum.replication.jobs.config import jobs
-from kvorum.storage import StorageEntry, read_records
+from kvorum.storage import StorageEntry
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.kinds.registry import entry_of
+from kvorum.storage.statistics import read_records
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 

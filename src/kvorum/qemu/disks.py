@@ -8,9 +8,8 @@ from dataclasses import dataclass
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import BUSES
-from kvorum.storage import has_file
 from kvorum.storage.images.image_locks import Lock
-from kvorum.storage.images.protocol import protocol_options
+from kvorum.storage.images.protocol import has_file, protocol_options
 
 _CACHE = {  # -drive cache= in QEMU's manual: (write-back for the guest, O_DIRECT, ignore flushes)
     "none": (True, True, False),

@@ -15,9 +15,11 @@ from kvorum.qemu import locks
 from kvorum.qemu.disks import Drive, writable_volumes
 from kvorum.qemu.host_resources import HostResources
 from kvorum.qemu.open_volumes import GuestVolumes
-from kvorum.storage import OpenVolume, Storages, has_file
+from kvorum.storage import Storages
 from kvorum.storage.images.direct_io import supports_guest_direct_io
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.names import is_base, owner
+from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.clones import backing_volume
 from kvorum.storage.roles.remote import RemoteDisks
 

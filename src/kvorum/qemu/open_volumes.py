@@ -15,9 +15,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.runtime import RunFiles
-from kvorum.storage import OpenVolume, Storages
+from kvorum.storage import Storages
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.names import base_of
+from kvorum.storage.opened import OpenVolume
 
 
 class GuestVolumes:

@@ -28,8 +28,9 @@ from kvorum.qemu import nbd_server
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.runtime import RunFiles
-from kvorum.storage import StorageKind, has_file
+from kvorum.storage import StorageKind
 from kvorum.storage.images.operations import convert_range
+from kvorum.storage.images.protocol import has_file
 
 Seed: TypeAlias = Callable[[Mapping[str, str]], Awaitable[None]]
 """Copies the data of some disks. It gets their block nodes, by key."""

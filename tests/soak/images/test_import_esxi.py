@@ -22,7 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.operations.vm.methods import configuration
-from kvorum.storage import NoSpace
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.imports.vmware.sources import open_source
 from kvorum.storage.kinds.esxi import host
 from kvorum.storage.methods import appliance, storages

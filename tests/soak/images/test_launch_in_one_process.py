@@ -27,7 +27,7 @@ from kvorum.interface import Context, Identity, Work
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.vm.images import downloads
 from kvorum.operations.vm.images.launch import Launcher
-from kvorum.storage import NoSpace
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.model import StorageStatus
 

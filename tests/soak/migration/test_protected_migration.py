@@ -40,8 +40,9 @@ from kvorum.replication.transfer.old_disks import NewReplica
 from kvorum.replication.transfer.replica import Point
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import Storages, convert, identities
+from kvorum.storage import Storages, identities
 from kvorum.storage.claims import VolumeNeeded
+from kvorum.storage.images.operations import convert
 from kvorum.storage.renames import Renames
 
 EMPTY_DISK = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "4M"}

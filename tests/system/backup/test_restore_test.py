@@ -35,7 +35,8 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Authority, Services, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.destroy import Removal
-from kvorum.storage import NoSpace, Storages, Volume
+from kvorum.storage import Storages, Volume
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus, Verification
 from kvorum.tasks import TaskRunner
 

@@ -30,7 +30,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Identity
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.vm.methods import configuration, imports
-from kvorum.storage import NoSpace
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.images import operations
 from kvorum.storage.methods import appliance
 from kvorum.vm.vmware import transfer

@@ -21,7 +21,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.operations.vm.change import Changes, ConfigChange
 from kvorum.operations.volumes.preconditions import check_drives
-from kvorum.storage import NotADiskImage
+from kvorum.storage.errors import NotADiskImage
 
 pytestmark = needs_qemu
 CONF = "nodes/n1/qemu-server/100.conf"

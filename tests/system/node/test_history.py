@@ -20,8 +20,8 @@ from kvorum.node.history import GUEST, NODE, STORAGE, Databases, Recorder, Schem
 from kvorum.node.history.recorder import pause_s
 from kvorum.node.history.samples import guest_sample, line, pressure
 from kvorum.node.history.schema import TIMEFRAMES
-from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
+from kvorum.storage.statistics import StorageRecord
 
 
 @pytest.fixture

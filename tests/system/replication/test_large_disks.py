@@ -17,7 +17,8 @@ from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.replication.transfer.watch import ReplicaWatch
-from kvorum.storage import NoSpace, Storages
+from kvorum.storage import Storages
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus
 
 

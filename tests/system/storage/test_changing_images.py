@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from skips import needs_qemu
 
-from kvorum.storage import NotADiskImage, StorageError
+from kvorum.storage import StorageError
+from kvorum.storage.errors import NotADiskImage
 from kvorum.storage.images import inspection, operations
 
 pytestmark = needs_qemu

@@ -9,7 +9,8 @@ import pytest
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageError
+from kvorum.storage import StorageError
+from kvorum.storage.errors import NotADiskImage
 from kvorum.storage.images import operations
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import entry_of

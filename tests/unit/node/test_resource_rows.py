@@ -16,8 +16,8 @@ from kvorum.ha.status.reports import CRM
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.storage import StorageRecord
 from kvorum.storage.statistics import KEY as STORAGES
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Delete, MakeDirectory, Member, Membership, Rename, Write
 
 NODES = ("n1", "n2", "n3")

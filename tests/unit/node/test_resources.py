@@ -9,8 +9,8 @@ from memory_store import MemoryStore
 from kvorum.guests.registry import owners
 from kvorum.node.record import NodeRecord
 from kvorum.node.resources import Snapshot, next_id, node_rows, storage_rows
-from kvorum.storage import StorageRecord
 from kvorum.storage.kinds.registry import entry_of
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import MakeDirectory, Member, Membership, Write
 
 RECORD = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=2, disk=3, maxdisk=4, uptime=5, version="1")

@@ -26,7 +26,7 @@ from kvorum.notifications.cluster_state import (
 from kvorum.notifications.conditions import Conditions, is_reporter
 from kvorum.notifications.wording import notification
 from kvorum.server import build
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership
 
 

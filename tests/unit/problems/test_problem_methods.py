@@ -20,7 +20,8 @@ from kvorum.interface import Identity
 from kvorum.problems import report
 from kvorum.problems.checks import storages
 from kvorum.problems.listing import MAX_ENTRIES
-from kvorum.storage import StorageRecord, Storages, statistics
+from kvorum.storage import Storages, statistics
+from kvorum.storage.statistics import StorageRecord
 
 
 def fault(object: Object, code: str = "fault", severity: Severity = Severity.WARNING) -> Problem:

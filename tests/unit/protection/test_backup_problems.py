@@ -13,7 +13,8 @@ from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.problems import find_problems
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.storage import StorageRecord, statistics
+from kvorum.storage import statistics
+from kvorum.storage.statistics import StorageRecord
 
 
 async def test_a_guest_with_a_job_is_a_problem_until_it_has_a_recent_backup() -> None:

@@ -14,7 +14,8 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.protection import backup_lists, overdue_notices
 from kvorum.protection.backup_lists import BackupList, Entry
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.storage import StorageRecord, statistics
+from kvorum.storage import statistics
+from kvorum.storage.statistics import StorageRecord
 
 NOW = int(time.time())
 OLD = NOW - 9 * 86400

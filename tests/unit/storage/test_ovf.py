@@ -15,8 +15,8 @@ from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import NotADiskImage, StorageError, Storages
-from kvorum.storage.errors import NotAnAppliance
+from kvorum.storage import StorageError, Storages
+from kvorum.storage.errors import NotADiskImage, NotAnAppliance
 from kvorum.storage.images import inspection
 from kvorum.storage.imports import ova, ovf, ovf_xml
 from kvorum.storage.imports.ovf import Appliance, ApplianceDisk

@@ -11,10 +11,10 @@ from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.core.paths import Paths
-from kvorum.storage import StorageRecord, Storages, read_records, service, storages
+from kvorum.storage import Storages, service, storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import StorageStatus
-from kvorum.storage.statistics import KEY, collect
+from kvorum.storage.statistics import KEY, StorageRecord, collect, read_records
 
 
 def config(tmp_path: Path) -> str:

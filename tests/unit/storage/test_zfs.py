@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NoSpace, StorageError
+from kvorum.storage import StorageError
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.kinds.zfspool import datasets, foreign, zfs, zvols
 from kvorum.storage.kinds.zfspool import storage as zfspool

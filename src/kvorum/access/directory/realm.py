@@ -46,10 +46,6 @@ class DirectoryRealm(Realm):
         super().__init__(name, entry.comment)
         self._entry, self._password = entry, password
 
-    @property
-    def type(self) -> str:
-        return self._entry.type
-
     async def check(self, user: str, password: str) -> None:
         try:
             async with asyncio.timeout(LOGIN_TIMEOUT_S):

@@ -35,8 +35,9 @@ from kvorum.operations.disk_move import switch
 from kvorum.operations.disk_move.move import mirror_to
 from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages
 from kvorum.storage.images import operations
+from kvorum.storage.images.operations import convert
 from kvorum.storage.space import Room
 
 _COPY_BYTES = 4 << 20

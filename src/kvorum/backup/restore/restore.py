@@ -43,8 +43,10 @@ from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.operations.volumes.creation import MAC_PREFIX
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
-from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages, has_file
+from kvorum.storage import Source, StorageError, StorageKind, Storages
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.names import is_own
+from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
 from kvorum.vm.cloudinit.drive import allocate_drive

@@ -39,10 +39,12 @@ from kvorum.qemu.open_volumes import GuestVolumes
 from kvorum.qemu.process import Process, start_time
 from kvorum.qemu.runtime import RunFiles
 from kvorum.qemu.tracking.tracker import Tracker
-from kvorum.storage import OpenVolume, Storages, has_file
+from kvorum.storage import Storages
 from kvorum.storage.host.guest_devices import BACKEND
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.images import image_locks
+from kvorum.storage.images.protocol import has_file
+from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.disks import GuestDisks
 
 RECORD = "json"

@@ -11,8 +11,10 @@ from pathlib import Path
 from kvorum.container.volumes import programs
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.running import LogLine
-from kvorum.storage import OpenVolume, convert, has_file
 from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.storage.images.operations import convert
+from kvorum.storage.images.protocol import has_file
+from kvorum.storage.opened import OpenVolume
 
 MIN_BYTES = 16 << 20
 """The size of the smallest volume. In a much smaller one, ext4 has no room for its journal."""

@@ -15,7 +15,7 @@ from kvorum.interface import Boolean, Context, NoParameters, Parameters, Privile
 from kvorum.metrics import export, states
 from kvorum.metrics.collector import Collector
 from kvorum.node import record
-from kvorum.storage import read_records as read_storages
+from kvorum.storage.statistics import read_records as read_storages
 
 _AUDIT = Privilege("/", "Sys.Audit")
 

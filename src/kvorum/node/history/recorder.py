@@ -24,7 +24,7 @@ from kvorum.node.history.databases import Databases
 from kvorum.node.history.samples import Sample, guest_sample, line, node_sample, storage_sample
 from kvorum.node.history.schema import GUEST, NODE, STEP_S, STORAGE, Schema
 from kvorum.storage import identities
-from kvorum.storage import read_records as read_storages
+from kvorum.storage.statistics import read_records as read_storages
 from kvorum.store import Store
 
 T = TypeVar("T")

@@ -12,7 +12,7 @@ import psutil
 
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
-from kvorum.storage import StorageRecord
+from kvorum.storage.statistics import StorageRecord
 
 Sample = Mapping[str, float | int | None]
 

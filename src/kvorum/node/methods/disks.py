@@ -16,7 +16,7 @@ from kvorum.node.disks.mount_units import Directory
 from kvorum.node.disks.smart import Attribute, Report
 from kvorum.node.disks.tools import DiskError, Missing
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, NodePath, Row
-from kvorum.storage import zfs_pools
+from kvorum.storage.kinds.zfspool.zfs import pools as zfs_pools
 
 _TEXTS = ("used", "parent", "type", "vendor", "model", "serial", "wwn", "health", "vmid", "signs")
 DiskRow = Annotated[

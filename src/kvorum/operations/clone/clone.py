@@ -43,8 +43,10 @@ from kvorum.operations.volumes.tpm_states import raw_copy
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.qemu import block_nodes, seeding
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file
+from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.disks import not_a_base_error
+from kvorum.storage.images.operations import convert
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import Bases, LinkedClones
 from kvorum.storage.roles.remote import RemoteDisks

@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.core.plain_text import mib
 from kvorum.interface import TaskLog
 from kvorum.qemu import block_nodes, descriptors, mirror_jobs, seeding, yank
 from kvorum.qemu.disks import node_name
@@ -71,9 +72,7 @@ async def mirror_until_synced(
             await seed({key: node})
             await monitor.execute("block-job-resume", {"device": job})
             async for (behind,) in seeding.catching_up(monitor, {job: key}, TICK_S):
-                log.line(
-                    f"{key}: transferred {_mib(behind['offset'])} of {_mib(behind['len'])} of new writes"
-                )
+                log.line(f"{key}: transferred {mib(behind['offset'])} of {mib(behind['len'])} of new writes")
         await _until_ready(monitor, events, key, log)
         if can_change_mode:
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
@@ -163,7 +162,7 @@ async def _until_ready(monitor: Monitor, events: Subscription, key: str, log: Ta
             if (job := (await jobs(monitor)).get(key)) is not None and job["len"]:
                 done, total = job["offset"], job["len"]
                 log.progress(done / total)
-                log.line(f"{key}: transferred {_mib(done)} of {_mib(total)} ({done / total:.1%})")
+                log.line(f"{key}: transferred {mib(done)} of {mib(total)} ({done / total:.1%})")
             continue
         _check(event.name, event.data, job_of(key))
         if event.name == "BLOCK_JOB_READY" and event.data.get("device") == job_of(key):
@@ -183,7 +182,3 @@ def _check(name: str, data: Mapping[str, Any], job: str) -> None:
         raise GuestError(
             f"{job.removeprefix('move-')}: the copy was interrupted: {data.get('error', 'I/O error')}"
         )
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):.1f} MiB"

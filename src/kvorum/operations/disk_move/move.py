@@ -40,8 +40,8 @@ from kvorum.operations.volumes.unlisted_snapshots import unlisted_snapshots
 from kvorum.qemu import block_nodes, descriptors, seeding
 from kvorum.qemu.disks import blockdev, fd_set, node_name
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import StorageError, Storages, convert
-from kvorum.storage.images.operations import make_durable
+from kvorum.storage import StorageError, Storages
+from kvorum.storage.images.operations import convert, make_durable
 from kvorum.storage.names import is_lun
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Room

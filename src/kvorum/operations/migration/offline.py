@@ -14,7 +14,8 @@ from kvorum.interface import TaskLog
 from kvorum.operations.migration.request import Answer, Request
 from kvorum.qemu import secret
 from kvorum.qemu.disks import node_name
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages
+from kvorum.storage.images.operations import convert
 
 
 async def copy_disks(

@@ -46,7 +46,8 @@ from kvorum.placement import offers
 from kvorum.qemu import secret
 from kvorum.qemu.disks import node_name
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import StorageError, Storages, convert, names
+from kvorum.storage import StorageError, Storages, names
+from kvorum.storage.images.operations import convert
 from kvorum.storage.renames import Renames
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import Bases

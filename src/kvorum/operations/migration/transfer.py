@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from kvorum.core.guest_errors import MigrationFailed, QmpLate, QmpRefused
+from kvorum.core.plain_text import mib
 from kvorum.interface import TaskLog
 from kvorum.operations.migration.request import Answer
 from kvorum.operations.migration.sequence import Do
@@ -167,14 +168,10 @@ class _Progress:
             raise MigrationFailed(f"no data has reached the target for {STALL_S:g} s")
         if ram and ram["total"]:
             self._log.line(
-                f"migration active, transferred {_mib(ram['transferred'])} of {_mib(ram['total'])} VM-state, "
-                f"{ram.get('mbps', 0) / 8:.1f} MB/s, {_mib(ram['remaining'])} remaining"
+                f"migration active, transferred {mib(ram['transferred'])} of {mib(ram['total'])} VM-state, "
+                f"{ram.get('mbps', 0) / 8:.1f} MB/s, {mib(ram['remaining'])} remaining"
             )
             self._log.progress(1 - ram["remaining"] / ram["total"])
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):.1f} MiB"
 
 
 def _job(key: str) -> str:
@@ -323,7 +320,7 @@ def _report_disk_progress(
     ``previous`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.
     """
     done, total = sum(job["offset"] for job in jobs), sum(job["len"] for job in jobs)
-    log.line(f"disks: transferred {_mib(done)} of {_mib(total)}")
+    log.line(f"disks: transferred {mib(done)} of {mib(total)}")
     if done != previous[0]:
         return done, time.monotonic()
     if time.monotonic() - previous[1] > STALL_S:

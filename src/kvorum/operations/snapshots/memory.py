@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.core.guest_errors import GuestError, QmpLate
+from kvorum.core.plain_text import mib
 from kvorum.interface import TaskLog
 from kvorum.qemu.qmp import Monitor
 
@@ -114,9 +115,7 @@ class MemorySaver:
         ram = answer.get("ram") or {}
         total, remaining, written = (int(ram.get(key, 0)) for key in ("total", "remaining", "transferred"))
         if total:
-            self._log.line(
-                f"saving memory: {_mib(written)} written, {_mib(remaining)} of {_mib(total)} to go"
-            )
+            self._log.line(f"saving memory: {mib(written)} written, {mib(remaining)} of {mib(total)} to go")
             self._log.progress(1 - remaining / total)
         return written
 
@@ -176,7 +175,3 @@ async def _failure_message(monitor: Monitor, summary: str, status: str) -> str:
 
 def _passes(answer: dict[str, Any]) -> int:
     return int((answer.get("ram") or {}).get("dirty-sync-count", 0))
-
-
-def _mib(size_bytes: int) -> str:
-    return f"{size_bytes / (1 << 20):.1f} MiB"

@@ -18,7 +18,9 @@ from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.qemu.guest import RunningGuest
-from kvorum.storage import OpenVolume, convert, has_file
+from kvorum.storage.images.operations import convert
+from kvorum.storage.images.protocol import has_file
+from kvorum.storage.opened import OpenVolume
 from kvorum.vm.machine.starter import QemuStarter
 
 _FD_SET = 999

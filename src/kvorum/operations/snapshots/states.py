@@ -12,9 +12,10 @@ from pathlib import Path
 from kvorum.blocks import storage_daemon
 from kvorum.core.ids import VolumeId
 from kvorum.guests.snapshot_tree import CURRENT
-from kvorum.storage import Source, StorageError, Storages, convert
+from kvorum.storage import Source, StorageError, Storages
 from kvorum.storage.images import qcow2_snapshots
 from kvorum.storage.images.inspection import inspect
+from kvorum.storage.images.operations import convert
 from kvorum.storage.roles.clones import backing_volume
 from kvorum.storage.roles.snapshots import Snapshots
 

@@ -19,7 +19,8 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.creation import VolumeCreator, new_variables
 from kvorum.operations.volumes.unfinished import Unfinished
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages
+from kvorum.storage.images.operations import convert
 from kvorum.store.node_versions import check_peers
 from kvorum.vm.machine import secure_boot, uefi_variables
 from kvorum.vm.machine.firmware import VARIABLES_BYTES, has_outdated_disk, replacement_command

@@ -27,10 +27,10 @@ from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import VolumeOperation
-from kvorum.storage import StorageKind, Storages, convert, names
+from kvorum.storage import StorageKind, Storages, names
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.inspection import check_importable
-from kvorum.storage.images.operations import Progress
+from kvorum.storage.images.operations import Progress, convert
 from kvorum.storage.model import Part
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks

@@ -25,7 +25,8 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone import plan
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.transfer.replicas import Replicas
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages
+from kvorum.storage.images.operations import convert
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need
 

@@ -55,9 +55,9 @@ from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_gu
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
-from kvorum.storage import NotADiskImage, StorageError, Storages, names
+from kvorum.storage import StorageError, Storages, names
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded, names_in
-from kvorum.storage.errors import NoVolume, UnreadableImage
+from kvorum.storage.errors import NotADiskImage, NoVolume, UnreadableImage
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.snapshots import Snapshots

@@ -38,10 +38,12 @@ from kvorum.replication.sync.overlays import Overlays
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError, SessionLost
 from kvorum.replication.transfer.storages import StorageVolumes, has_slow_snapshots
-from kvorum.storage import NoSpace, NotADiskImage, OpenVolume, Storages
+from kvorum.storage import Storages
+from kvorum.storage.errors import NoSpace, NotADiskImage
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.images.operations import merge_overlay
+from kvorum.storage.opened import OpenVolume
 from kvorum.storage.space import shortage
 from kvorum.store import Store
 from kvorum.vm.synchronous.server import ReplicaServer

@@ -28,7 +28,8 @@ from kvorum.replication.transfer.replica import PREFIX, Labels, Point, Replica
 from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import Storages, convert
+from kvorum.storage import Storages
+from kvorum.storage.images.operations import convert
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import Store
 

@@ -17,7 +17,8 @@ from kvorum.qemu.transport.serving import Endpoint, serve_locally
 from kvorum.replication.transfer.comparison import LocalSide, allocation
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.storage import Source, Storages, has_file
+from kvorum.storage import Source, Storages
+from kvorum.storage.images.protocol import has_file
 
 READ_BYTES = 256 << 10
 """No guest depends on the storage daemons of a comparison, so their answers may be large."""

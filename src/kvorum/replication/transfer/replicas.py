@@ -28,7 +28,8 @@ from kvorum.replication.transfer import replica as core
 from kvorum.replication.transfer.messages import KEPT, NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.replica import Labels, Point, Replica
 from kvorum.replication.transfer.volumes import Volumes
-from kvorum.storage import NotADiskImage, names
+from kvorum.storage import names
+from kvorum.storage.errors import NotADiskImage
 
 ASIDE = 900
 """The lowest job number for a replica that is set aside."""

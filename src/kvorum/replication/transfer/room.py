@@ -20,7 +20,8 @@ from kvorum.guests.registry import Registry
 from kvorum.operations.point_in_time import Extent, NbdError, PointDisk
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.transfer.target import Ready
-from kvorum.storage import NoSpace, Storages, statistics
+from kvorum.storage import Storages, statistics
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import Statuses, guarded, shortage
 from kvorum.store import Store

@@ -27,9 +27,9 @@ from kvorum.replication.copies import legacy
 from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
-from kvorum.storage import NotADiskImage, Source, StorageError, StorageKind, Storages
+from kvorum.storage import Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
-from kvorum.storage.errors import NoVolume
+from kvorum.storage.errors import NotADiskImage, NoVolume
 from kvorum.storage.images.qcow2_snapshots import is_present_state, table_bytes
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks

@@ -26,11 +26,13 @@ from kvorum.guests.node_dns import node_dns
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.guests.windows_passwords import Passwords
-from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file
+from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.host import mount_table
 from kvorum.storage.images import marks
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.image_locks import SMB_TYPES
+from kvorum.storage.images.operations import convert
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.names import extension, file_name, owner
 from kvorum.storage.roles.allocation import Allocation

@@ -37,11 +37,13 @@ from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.qemu.throttle import limited
 from kvorum.qemu.tracking.tracker import Tracker
-from kvorum.storage import OpenVolume, Storages, has_file
+from kvorum.storage import Storages
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images.delegations import open_to_read
 from kvorum.storage.images.formats import Holds, check_path
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.names import owner
+from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.vm.machine import extra_arguments
 from kvorum.vm.machine.accelerator import Accelerator

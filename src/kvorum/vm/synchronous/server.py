@@ -25,8 +25,9 @@ from kvorum.qemu.host_resources import HostResources, PlainHostResources
 from kvorum.qemu.process import Process, start_time
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.sync_nodes import Endpoint, export_name
-from kvorum.storage import Source, has_file
+from kvorum.storage import Source
 from kvorum.storage.images.direct_io import supports_guest_direct_io
+from kvorum.storage.images.protocol import has_file
 from kvorum.vm.synchronous.overlays import OVERLAY, VIEW, OverlayGraph, overlay_node, view_node
 
 READY_S = 30.0

@@ -15,9 +15,9 @@ from kvorum.blocks import storage_daemon
 from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.programs import PIPE, Process
-from kvorum.storage import has_file
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.images.direct_io import supports_direct_io
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.imports.vmware import vmdk
 from kvorum.storage.imports.vmware.sources import HostSource
 from kvorum.storage.kinds.esxi.https import HostAway

@@ -30,7 +30,8 @@ from kvorum.interface import TaskLog
 from kvorum.operations.vm.images import releases
 from kvorum.operations.vm.images.catalogue import FILE, Image
 from kvorum.operations.vm.images.releases import Release
-from kvorum.storage import NoSpace, NotADiskImage, StorageError, signatures
+from kvorum.storage import StorageError, signatures
+from kvorum.storage.errors import NoSpace, NotADiskImage
 from kvorum.storage.fetch import fetching, read_whole, redact_url
 from kvorum.storage.images.inspection import check_complete, check_importable
 from kvorum.storage.model import StorageStatus

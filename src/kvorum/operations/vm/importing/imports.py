@@ -28,7 +28,8 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk, has_data
 from kvorum.operations.volumes.creation import VolumeCreator, whole_kib
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
-from kvorum.storage import NoSpace, Storages
+from kvorum.storage import Storages
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.imports.vmware import vmdk
 from kvorum.storage.imports.vmware.plan import SourceVm
 from kvorum.storage.imports.vmware.sources import Source

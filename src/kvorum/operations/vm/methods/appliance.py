@@ -15,8 +15,10 @@ from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, T
 from kvorum.operations.parameters import VmPath
 from kvorum.operations.vm.methods import configuration
 from kvorum.operations.vm.methods.settings import CreateParameters
-from kvorum.storage import Storages, machine_settings, read_appliance
+from kvorum.storage import Storages
+from kvorum.storage.imports.ova import read as read_appliance
 from kvorum.storage.imports.ovf import Appliance
+from kvorum.storage.imports.ovf import settings as machine_settings
 
 
 class OvfParameters(VmPath):

@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.obstacles import DeviceNeeds
 from kvorum.guests.vm_config import VmConfig
 from kvorum.vm.device_needs import device_settings, family
 from kvorum.vm.machine.devices.base import ApplyMode, Device, Extras, Launch
@@ -29,7 +28,6 @@ __all__ = [
     "KINDS",
     "ApplyMode",
     "Device",
-    "DeviceNeeds",
     "Extras",
     "Launch",
     "check_memory_can_be_saved",
