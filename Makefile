@@ -138,7 +138,7 @@ system-tools:
 
 # What is made from the declarations of the API's methods.
 generate: build/venv
-	$(BIN)/python -m kvorum.cli.generate
+	PYTHONPATH=packaging $(BIN)/python -m generators.generate
 
 deb: $(DEB)
 

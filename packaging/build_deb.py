@@ -13,11 +13,11 @@ import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
+from generators import lab_man_page as kvorum_manual
+from generators import man_pages as manual
 from node_environment import HOME, MODULES, REPOSITORY, install
 
-from kvorum.cli import manual
 from kvorum.cli.table import Table
-from kvorum.lab import manual as kvorum_manual
 from kvorum.lab.guest.packages import FetchFailed, run
 from kvorum.lab.rootfs import BUILD_S
 

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from command_lines import FACTS
+from generators.declarations import all_methods
 from guests_world import MemoryStore, Node
 
-from kvorum.cli.declarations import all_methods
 from kvorum.interface import Context, Identity
 
 MINE, THEIRS, TEMPLATE = 100, 200, 300

@@ -46,7 +46,7 @@ def pages(document: Mapping[str, Any]) -> dict[str, str]:
         for area, texts in sorted(areas.items())
     ]
     files["README.md"] = (
-        "# The API\n\n`python -m kvorum.cli.generate` generates these pages from the source code, so don't "
+        "# The API\n\n`make generate` generates these pages from the source code, so don't "
         "edit them. Every node serves this reference as web pages at `/api2/html/`, and as an OpenAPI 3.1 "
         "document at `/api2/openapi.json`.\n\n" + "\n".join([*lines, _ERRORS_LINK]) + "\n"
     )

@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 import pytest
 import requests
+from generators.declarations import all_methods as methods
 from lab_cluster import Cluster, GuestFactory, address
 from proxmoxer import ProxmoxAPI
 from proxmoxer.core import AuthenticationError, ResourceException
 
-from kvorum.cli.declarations import all_methods as methods
 from kvorum.interface import Method, NodeOnly
 
 GETS = [m for m in methods() if m.verb == "GET" and not isinstance(m.permission, NodeOnly)]

@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from depth import SOAK
-
-from kvorum.cli.declarations import all_methods
+from generators.declarations import all_methods
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster

@@ -15,13 +15,13 @@ import fake_subvolumes
 import fake_zfs
 import pytest
 from fake_lvm import FakeLvm
+from generators.declarations import all_methods
 from guests_world import Lines, MemoryStore, Node, qemu_facts
 from image_servers import Signer, new_signer
 from publishers import DEBIAN, NEWEST, UBUNTU, Publishers, qcow2_of, serving
 from stand_ins import Everything
 from tenants import Rights
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Context, Identity, Work
 from kvorum.operations.leftovers import Leftovers

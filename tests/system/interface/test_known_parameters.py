@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterator
 
 import pytest
+from generators.declarations import all_methods
 from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.container_config import ContainerConfig

@@ -10,9 +10,9 @@ import pytest
 from api_objects import KINDS, SINGLE, Client, Kind, Values
 from api_schema import template_of
 from depth import SOAK
+from generators.declarations import all_methods
 from three_nodes import NAMES, ThreeNodes
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface.decode import read_json
 

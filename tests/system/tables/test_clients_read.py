@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from api_objects import KINDS, SINGLE, Client, Values
 from api_schema import answer_faults
+from generators.declarations import all_methods
 from known_api import NAME, known_methods, shape_faults
 from sample_appliance import write_ova
 from sample_vmware import write_vm
 from three_nodes import ThreeNodes
 
 from kvorum.acme.accounts import Account
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Method, NodeOnly
 from kvorum.node.facts import Sampler

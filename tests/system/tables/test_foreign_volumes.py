@@ -15,11 +15,11 @@ from pathlib import Path
 
 import guests_world
 import pytest
+from generators.declarations import all_methods
 from guests_world import World
 from skips import needs_qemu
 from stand_ins import Everything
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import MigrationFailed
 from kvorum.guests.config import Disk

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 from api_objects import KINDS, Client
+from generators.declarations import all_methods
 from three_nodes import ThreeNodes
 
 import kvorum
 from kvorum.access.files.names import AREAS
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict
 from kvorum.interface import Identity
 from kvorum.server.cluster_files import CLUSTER_FILES

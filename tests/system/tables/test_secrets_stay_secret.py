@@ -21,10 +21,10 @@ from urllib.parse import parse_qs, quote, urlsplit
 
 import pytest
 from backup_server import TOKEN, USER, Failure, backup_server, key_file
+from generators.declarations import all_methods
 from stream_server import tcp_server
 from three_nodes import ThreeNodes, until
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.journal import SafeFormatter
 from kvorum.ha.daemons import fence_agents

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 from api_schema import answer_faults
+from generators.declarations import all_methods
 from known_api import known_methods, shape_faults
 from three_nodes import ThreeNodes, until
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core import features
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall import lockout, stored, trial

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from generators.declarations import all_methods
 from guests_world import Lines
 from three_nodes import ThreeNodes, until
 
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.guests.fit import Code, Node, Offer, Way
 from kvorum.lifecycle import start_problems

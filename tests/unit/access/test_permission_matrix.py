@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from generators.declarations import all_methods
 from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
 from kvorum.access.files.user_cfg import Grant, Group, Role, Token, User, UserConfig
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import PermissionDenied
 from kvorum.interface import Caller, Identity, Match, Method, NoAudit, NodeOnly, NoTasks, Route, Services
 from kvorum.interface.permission import ALLOCATES

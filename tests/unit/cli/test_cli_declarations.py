@@ -2,11 +2,11 @@ import subprocess
 from typing import TypedDict
 
 import pytest
+from generators.completion import script
+from generators.declarations import build, fold_families, render
+from generators.generate import COMPLETION, main
 from pydantic import Field, create_model
 
-from kvorum.cli.completion import script
-from kvorum.cli.declarations import build, fold_families, render
-from kvorum.cli.generate import COMPLETION, main
 from kvorum.cli.table import Table
 from kvorum.interface import Anyone, Boolean, Command, Method, NodeName, NodeOnly, Parameters, Vmid
 from kvorum.interface.formats import TextList
@@ -132,4 +132,4 @@ def test_the_same_declarations_give_the_same_text() -> None:
 
 
 def test_the_files_in_the_package_are_those_of_the_declarations() -> None:
-    assert main(["--check"]) == 0, "run `python -m kvorum.cli.generate` and commit what it wrote"
+    assert main(["--check"]) == 0, "run `make generate` and commit what it wrote"

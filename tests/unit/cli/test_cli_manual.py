@@ -6,13 +6,14 @@ import re
 from pathlib import Path
 
 import pytest
+from generators import man_pages as manual
+from generators.lab_man_page import commands
 
-from kvorum.cli import arguments, manual, pvesh
+from kvorum.cli import arguments, pvesh
 from kvorum.cli.program_texts import PROGRAMS
 from kvorum.cli.table import Table
 from kvorum.cli.usage import options
 from kvorum.lab.commands import lab
-from kvorum.lab.manual import commands
 
 TABLE = Table.load()
 PAGES = manual.pages(TABLE, "1.0", commands())

@@ -2,8 +2,8 @@ import json
 import time
 
 import pytest
+from generators import command_reference as reference
 
-from kvorum.cli import reference
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import boxes, guests, history, human, links, plain, render, storages
 from kvorum.cli.output.formats import encode

@@ -10,10 +10,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from generators.declarations import all_methods
 from guests_world import World
 from stand_ins import Everything
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Context, Identity, Method
 from kvorum.interface.decode import Decoder

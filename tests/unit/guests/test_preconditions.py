@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 import pytest
 from fake_qemu import Qemu
+from generators.declarations import all_methods
 from guests_world import Node, World
 from stand_ins import Everything, Lines
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
 from kvorum.interface import Context, Identity, Method, Work

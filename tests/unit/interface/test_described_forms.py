@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from generators.declarations import all_methods
 from hypothesis import HealthCheck, Phase, given, seed, settings
 from hypothesis import strategies as st
 
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import ParameterError
 from kvorum.interface.decode import Decoder
 

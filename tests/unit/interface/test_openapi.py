@@ -4,6 +4,8 @@ import enum
 from dataclasses import dataclass
 from typing import Annotated, Any, NotRequired, TypedDict
 
+from generators.openapi import directories, document
+from generators.typescript import declarations
 from pydantic import Field, create_model
 
 from kvorum.interface import (
@@ -22,10 +24,8 @@ from kvorum.interface import (
     Where,
     Work,
 )
-from kvorum.interface.openapi import directories, document
 from kvorum.interface.reference import pages
 from kvorum.interface.result_schema import result_schema
-from kvorum.interface.typescript import declarations
 
 
 class Row(TypedDict):

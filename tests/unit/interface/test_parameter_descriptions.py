@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.cli.declarations import all_methods
-from kvorum.interface.openapi import document
+from generators.declarations import all_methods
+from generators.openapi import document
 
 
 def test_every_parameter_of_every_method_has_a_description() -> None:

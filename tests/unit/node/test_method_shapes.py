@@ -16,11 +16,11 @@ import msgspec
 import pytest
 import pytest_asyncio
 from built import daemon_in, substitute
+from generators.declarations import all_methods
 from known_api import shape_faults
 from memory_store import MemoryStore
 from stand_ins import Everything
 
-from kvorum.cli.declarations import all_methods
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles

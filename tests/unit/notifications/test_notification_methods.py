@@ -6,12 +6,12 @@ import base64
 from typing import Any
 
 import pytest
+from generators.declarations import all_methods
 from memory_store import MemoryStore
 from stand_ins import Everything
 
 from kvorum.backup.methods.vzdump import VzdumpParameters
 from kvorum.backup.vzdump.notice import Recipients
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.decode import Decoder

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from built import services_in
+from generators.declarations import all_methods
 from memory_store import MemoryStore
 
 import kvorum
 from kvorum.access import AccessAuthority, Authentication, Keys
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.cli.declarations import all_methods
 from kvorum.interface import Services
 from kvorum.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows

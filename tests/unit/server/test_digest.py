@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 from built import services_in
+from generators.declarations import all_methods
 from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority
-from kvorum.cli.declarations import all_methods
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, Identity
 from kvorum.operations.vm.methods import configuration, reading

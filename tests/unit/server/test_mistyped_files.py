@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from built import daemon_in
+from generators.declarations import all_methods
 from memory_store import MemoryStore
 
 from kvorum.access.directory.settings import Directory
@@ -24,7 +25,6 @@ from kvorum.access.files.user_cfg import UserConfig
 from kvorum.acme import plugins as acme_plugins
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.vzdump.defaults import ignored_lines
-from kvorum.cli.declarations import all_methods
 from kvorum.core import comments, property_string
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile

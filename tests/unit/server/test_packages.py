@@ -3,9 +3,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from generators.declarations import all_methods
 
 import kvorum
-from kvorum.cli.declarations import all_methods
 from kvorum.interface import NodeOnly, Router
 
 

@@ -13,11 +13,11 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from generators.declarations import all_methods
 from guests_world import Lines
 from tenants import Rights, Tenants
 
 from kvorum.access import read_users
-from kvorum.cli.declarations import all_methods
 from kvorum.cli.output import guests as output
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes

@@ -22,13 +22,13 @@ import psutil
 import pytest
 from built import daemon_in
 from child_processes import children_with
+from generators.declarations import all_methods
 from guests_world import Lines
 from memory_store import MemoryStore
 from plain_containers import held_elsewhere
 from tenants import Rights
 from three_nodes import until
 
-from kvorum.cli.declarations import all_methods
 from kvorum.container.lxc import staging
 from kvorum.container.volumes import ContainerVolumes, attachment, devices, model
 from kvorum.container.volumes.attachment import Attachment

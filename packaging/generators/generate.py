@@ -1,8 +1,6 @@
-"""Writes all files that are generated from the declared API methods: ``python -m kvorum.cli.generate``.
+"""Writes all files that are generated from the declared API methods: ``make generate``.
 
-The files are routes.txt, commands.json, the bash completion and the OpenAPI document. In a checkout of the
-repository, docs/api, docs/reference/commands.md and the web page's types are written too. With ``--check``,
-nothing is written, and the files that are out of date are listed.
+With ``--check``, nothing is written, and the files that are out of date are listed.
 """
 
 from __future__ import annotations
@@ -12,18 +10,19 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import kvorum
-from kvorum.cli import reference as commands_reference
+from generators import command_reference as commands_reference
+from generators import openapi, typescript
+from generators.completion import script
+from generators.declarations import all_methods, build, render
 from kvorum.cli import table
-from kvorum.cli.completion import script
-from kvorum.cli.declarations import all_methods, build, render
-from kvorum.interface import openapi, reference, router, typescript
+from kvorum.interface import reference, router
 from kvorum.node.event_data import End, FileChange, Line, MembershipChange, Notice, Progress, Removal
 from kvorum.node.resources import GuestRow, NodeRow, StorageRow
 from kvorum.tasks.record import TaskRow
 
-COMPLETION = Path(__file__).with_name("completion.bash")
-OPENAPI = Path(openapi.__file__).with_name("openapi.json")
-DOCS = Path(__file__).parents[3] / "docs"
+COMPLETION = table.FILE.with_name("completion.bash")
+OPENAPI = router.TABLE.with_name("openapi.json")
+DOCS = Path(__file__).parents[2] / "docs"
 REFERENCE = DOCS / "api"
 PAGE_TYPES = DOCS.parent / "ui" / "src" / "api" / "generated.d.ts"
 
@@ -47,18 +46,15 @@ def texts() -> dict[Path, str]:
     """Returns the generated files with their content."""
     methods = all_methods()
     commands, document = build(methods), openapi.document(methods, kvorum.__version__, EVENTS)
-    files = {
+    return {
         table.FILE: render(commands),
         router.TABLE: "".join(router.Route.of(method).line() for method in methods),
         COMPLETION: script(commands),
         OPENAPI: openapi.render(document),
+        DOCS / "reference" / "commands.md": commands_reference.page(table.Table(commands)),
+        PAGE_TYPES: typescript.declarations(document),
+        **{REFERENCE / name: text for name, text in reference.pages(document).items()},
     }
-    if DOCS.is_dir():
-        files[DOCS / "reference" / "commands.md"] = commands_reference.page(table.Table(commands))
-        files |= {REFERENCE / name: text for name, text in reference.pages(document).items()}
-    if PAGE_TYPES.parent.is_dir():
-        files[PAGE_TYPES] = typescript.declarations(document)
-    return files
 
 
 def main(argv: Sequence[str]) -> int:

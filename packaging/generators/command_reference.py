@@ -8,7 +8,7 @@ from kvorum.cli.usage import synopsis
 _HEAD = """\
 # Commands
 
-`python -m kvorum.cli.generate` generates this page, so don't edit it. Every command has more
+`make generate` generates this page, so don't edit it. Every command has more
 options: `qm help migrate` shows those of `qm migrate`. A command's name may be shortened as long as
 it is unique. Nearly all commands take `--output-format json`.
 A few, such as `pvecm status`, always print text.

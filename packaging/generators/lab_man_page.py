@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import click
 
-from kvorum.cli.manual import Command
+from generators.man_pages import Command
 from kvorum.ha.simulate.command import ha
 from kvorum.lab.commands import lab
 from kvorum.server.serve import parser

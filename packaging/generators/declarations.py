@@ -19,11 +19,11 @@ from typing import Any
 from pydantic import BaseModel
 
 import kvorum
+from generators.openapi import directories
 from kvorum.cli.local import LOCAL, VERB
 from kvorum.cli.output import known
 from kvorum.cli.own_options import OPTIONS
 from kvorum.interface import Command, Method, NodeOnly, declared
-from kvorum.interface.openapi import directories
 
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
 _TYPES_OF_GUESTS = ("operations.container", "operations.vm")

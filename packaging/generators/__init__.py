@@ -1,0 +1,1 @@
+"""Makes files from the declarations of the API's methods, for the repository and the package."""
