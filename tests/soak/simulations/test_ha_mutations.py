@@ -122,7 +122,7 @@ def disarm_on_unconfirmed_state(patch: Patch) -> None:
 
 
 def use_a_replica_of_earlier_disks(patch: Patch) -> None:
-    patch.setattr(contents, "newest", lambda needs, vmid, copies: max(copies, key=lambda copy: copy.at))
+    patch.setattr(contents, "complete", lambda needs, vmid, copies: [c for c in copies if c.vmid == vmid])
 
 
 def use_the_oldest_replica(patch: Patch) -> None:
