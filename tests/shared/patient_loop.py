@@ -35,15 +35,21 @@ def _others_work(pid: str = "self") -> bool:
 class _Selector(selectors.DefaultSelector):
     def __init__(self) -> None:
         super().__init__()
-        self.now, self._crawled_s = time.monotonic(), 0.0
+        self.now, self.idle_speed, self._crawled_s = time.monotonic(), 1.0, 0.0
 
     def select(self, timeout: float | None = None) -> list:
-        limit_s, start = SLICE_S if timeout is None else min(timeout, SLICE_S), time.perf_counter()
+        limit_s = SLICE_S if timeout is None else min(timeout / self.idle_speed, SLICE_S)
+        start = time.perf_counter()
         events = super().select(limit_s)
         waited_s = min(time.perf_counter() - start, limit_s)
-        if waited_s > 1e-3:
-            self._crawled_s = self._crawled_s + waited_s if _others_work() else 0.0
-        self.now += TURN_S + waited_s * (CRAWL if 0 < self._crawled_s < CRAWL_S else 1)
+        may_be_idle = self.idle_speed > 1 and limit_s > 0 and not events
+        if waited_s > 1e-3 or may_be_idle:
+            self._crawled_s = self._crawled_s + max(waited_s, 1e-3) if _others_work() else 0.0
+        crawls = 0 < self._crawled_s < CRAWL_S
+        # A thread may have delivered its result and gone to sleep just before the look at it.
+        if may_be_idle and not crawls and not (events := super().select(0)):
+            waited_s *= self.idle_speed
+        self.now += TURN_S + waited_s * (CRAWL if crawls else 1)
         return events
 
 
@@ -58,3 +64,12 @@ class PatientLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self._clock.now
+
+
+def fast_forward(factor: float = 100.0) -> None:
+    """From now on, waiting counts ``factor`` times while no thread or child process works.
+
+    This shortens all pauses and deadlines of the loop, also the test's own. A thread or a child that sleeps
+    counts as hanging, so go back to the factor 1 before you wait for one.
+    """
+    asyncio.get_running_loop()._clock.idle_speed = factor

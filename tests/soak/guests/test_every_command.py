@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from driven_clock import hurry
 from guests_world import Lines, MemoryStore, Node
 from qmp_server import LATE_S, QmpServer
 
@@ -224,8 +225,7 @@ async def world(root: Path) -> AsyncIterator[World]:
 async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command(
     tmp_path: Path, operation: str, fate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.operations.vm.late_removals.RETRY_S", 0.05)
-    monkeypatch.setattr("kvorum.operations.snapshots.quiesce.RETRY_INTERVAL_S", 0.05)
+    hurry(600)
     async with world(tmp_path / "rehearsal") as rehearsal:
         await OPERATIONS[operation](rehearsal)
         commands = list(rehearsal.qemu.commands)

@@ -18,7 +18,6 @@ from kvorum.ha.daemons import lrm, node_shutdown, waivers
 from kvorum.ha.fencing import departure
 from kvorum.ha.status import reports
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.node import cluster_shutdown
 from kvorum.node.services import ServiceControl
 from kvorum.operations.migration.target import Incoming
 from kvorum.tasks import TaskRunner
@@ -34,7 +33,6 @@ def exits(monkeypatch: pytest.MonkeyPatch) -> AsyncMock:
     for module in (lrm, node_shutdown):
         monkeypatch.setattr(module, "detect_exit_reason", reason)
     monkeypatch.setattr(node_shutdown, "GRACE_S", 0.0)
-    monkeypatch.setattr(cluster_shutdown, "TIE_S", 0.05)
     return reason
 
 

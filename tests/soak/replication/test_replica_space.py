@@ -69,7 +69,6 @@ async def test_a_storage_that_fills_during_a_run_gets_its_space_back(
     three_nodes: ThreeNodes, is_first: bool
 ) -> None:
     cluster, target, may_send = three_nodes, Target(three_nodes, room_mib=50), threading.Event()
-    cluster.patch.setattr("kvorum.storage.space.WATCH_S", 0.1)
     await start(cluster)
     if not is_first:
         await write(cluster, 1, 0)

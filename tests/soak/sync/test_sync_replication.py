@@ -8,6 +8,7 @@ import time
 
 import msgspec
 import pytest
+from driven_clock import elapse
 from sync_world import JOB, KEYS, World, unanswered_store, world_fixture  # noqa: F401
 from three_nodes import until
 
@@ -167,15 +168,13 @@ async def test_thin_volumes_get_restore_points_in_sync_and_fail_over(world: Worl
     await world.witness.sees_writes("n2")
 
 
-async def test_a_backup_stays_in_sync_and_a_changed_efi_disk_is_copied(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(source, "STATE_DISKS_S", 0.1)
+async def test_a_backup_stays_in_sync_and_a_changed_efi_disk_is_copied(world: World) -> None:
     await world.start(efidisk0="local:1,efitype=4m,format=raw")
     session, guest = world.session, world.cluster["n1"].service(GuestManager).require_running(100)
     await world.cluster.run("POST", "/nodes/n1/vzdump", {"vmid": "100", "storage": "shared"})
     before, line = world.replica().at, {"command-line": 'qemu-io drive-efidisk0 "write -P 7 4k 4k"'}
     assert not (await guest.monitor.execute("human-monitor-command", line)).strip()
+    await elapse(source.STATE_DISKS_S)
     await until(lambda: world.replica().at > before)
     assert await world.in_sync() == session
     await world.assert_equal_disks()

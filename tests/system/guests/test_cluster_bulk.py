@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 from skips import needs_qemu
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.gate import Operation
-from kvorum.tasks import remote
 
 pytestmark = needs_qemu
 
@@ -82,10 +82,8 @@ async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Dae
     assert daemons.ha.asked == []
 
 
-async def test_a_failing_guest_or_an_offline_node_gives_a_warning(
-    daemons: Daemons, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(remote, "RETRY_DELAY_S", 0.0)
+async def test_a_failing_guest_or_an_offline_node_gives_a_warning(daemons: Daemons) -> None:
+    hurry(100)
     daemons.away.add("n2")
     status, _ = await daemons.bulk("start", {"vms": "100,101"})
     assert status == "WARNINGS: 1" and daemons.states()[100] == "running"

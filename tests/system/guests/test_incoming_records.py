@@ -14,7 +14,6 @@ from driven_clock import hurry
 from guests_world import World
 from skips import needs_qemu
 
-from kvorum.operations.migration import target
 from kvorum.store import Membership
 
 pytestmark = needs_qemu
@@ -31,9 +30,9 @@ VERSION_0_1_0 = (
 
 
 @pytest.fixture
-async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
+async def world(tmp_path: Path) -> AsyncIterator[World]:
     """Two nodes. n2 has the record and the copied disk of VM 100, which is migrating from n1."""
-    monkeypatch.setattr(target, "STORE_GRACE_S", 0.0)
+    hurry(10)
     world = World(tmp_path, FACTS)
     await world.setup()
     for number in (0, 1):

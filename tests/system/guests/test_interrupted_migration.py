@@ -435,7 +435,7 @@ async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_c
 ) -> None:
     """The target sees the store's change only after it has given up and ended its QEMU."""
     monkeypatch.setattr(target_module, "ORPHAN_S", 0.05)
-    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    hurry(10)
     await begin(world)
     migration = await die_before_the_commit(world)
     source, node = world.nodes["n1"].manager, world.nodes["n2"]
@@ -475,7 +475,7 @@ async def test_a_target_that_was_cut_off_and_restarted_leaves_the_start_to_the_a
 ) -> None:
     """The restarted daemon can't tell a commit from a configuration that was moved and unlocked by hand."""
     monkeypatch.setattr(target_module, "ORPHAN_S", 0.05)
-    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    hurry(10)
     await begin(world)
     migration = await die_before_the_commit(world)
     node = world.nodes["n2"]
@@ -490,9 +490,9 @@ async def test_a_target_that_was_cut_off_and_restarted_leaves_the_start_to_the_a
 
 
 async def test_a_template_gets_its_base_volumes_even_if_the_target_rebooted_after_the_commit(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    world: World,
 ) -> None:
-    monkeypatch.setattr(target_module, "STORE_GRACE_S", 0)
+    hurry(10)
     await create(world, "local")
     await world.nodes["n1"].templates.make(100, who="root@pam", log=world.log)
     node, migration = world.nodes["n2"], world.migration()

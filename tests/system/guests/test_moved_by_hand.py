@@ -14,6 +14,7 @@ from pathlib import Path
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from msgspec.structs import replace
 from skips import needs_qemu
@@ -21,7 +22,6 @@ from skips import needs_qemu
 from kvorum.core.guest_errors import MigrationFailed
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.migration import target
 from kvorum.operations.migration.recovery import recover_source
 from kvorum.storage import StorageError
 from kvorum.store import MakeDirectory, Rename
@@ -31,8 +31,8 @@ SOURCE_PATH = "nodes/n1/qemu-server/100.conf"
 
 
 @pytest.fixture
-async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
-    monkeypatch.setattr(target, "STORE_GRACE_S", 0.05)
+async def world(tmp_path: Path) -> AsyncIterator[World]:
+    hurry(10)
     world = World(tmp_path, await guests_world.qemu_facts())
     await world.setup()
     yield world

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from replication_world import MIB, Replication
 from skips import require_qemu
@@ -18,7 +19,7 @@ from kvorum.blocks import copier
 from kvorum.blocks.block_set import BlockSet
 from kvorum.core.errors import KvorumError
 from kvorum.operations.rate import RateLimiter
-from kvorum.replication.transfer import comparison, progress, ranges
+from kvorum.replication.transfer import comparison, ranges
 from kvorum.replication.transfer.comparison import Comparison
 
 
@@ -55,10 +56,11 @@ async def test_a_comparison_goes_on_unless_the_replica_was_rolled_back(
         raise KvorumError("the network is down")
 
     with monkeypatch.context() as patch, pytest.raises(KvorumError, match="network is down"):
-        patch.setattr(progress, "DRAFT_S", 0.02)
+        hurry()
         patch.setattr(comparison, "MIN_STEP_BYTES", 3 * MIB)
         patch.setattr(Comparison, "step", only_once)
         await replication.run()
+    hurry(1)
     await replication.write(4, at_mib=1)
     if is_rolled_back:
         await replication.receiver.serve_point("100-0", first.id)
@@ -74,7 +76,7 @@ async def test_a_first_copy_goes_on_without_a_comparison(
     await replication.source.manager.start(100)
     pieces = threading.Semaphore(3)
     with monkeypatch.context() as patch:
-        patch.setattr(progress, "DRAFT_S", 0.02)
+        hurry()
         patch.setattr(copier, "FLUSH_S", 0.0)
         patch.setattr(ranges, "THREADS", 1)
         patch.setattr(ranges, "MAX_THREADS", 1)
@@ -86,6 +88,7 @@ async def test_a_first_copy_goes_on_without_a_comparison(
             run.cancel()
             await asyncio.wait([run])
             pieces.release(10)
+    hurry(1)
     await replication.write(2, at_mib=0)
     assert (await replication.run()).bytes == 6 * MIB
     assert replication.sender.progress["100-0"].compared == 0

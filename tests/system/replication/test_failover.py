@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import guests_world
 import pytest
+from driven_clock import hurry
 from guests_world import World
 from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 from skips import require_qemu
@@ -284,7 +285,6 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     lost: LostNode, monkeypatch: pytest.MonkeyPatch, fault: str, lock: str
 ) -> None:
     store, path = lost.node.store, config_path("n1", 100)
-    monkeypatch.setattr("kvorum.replication.copies.failover_runner.PAUSE_S", 0.0)
     await lost.replication.run()
     await lost.replication.settled()
     await store.write(path, lost.replication.source.manager.registry.file(100).text + lock)
@@ -298,6 +298,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     else:
         full = StorageError("qemu-img: No space left on device")
         monkeypatch.setattr(StorageVolumes, "roll_back", AsyncMock(side_effect=full))
+    hurry(20)
     with pytest.raises(KvorumError, match="handed back to node 'n1'"):
         await lost.settle()
     assert lost.replication.source.manager.registry.config(100).settings == before

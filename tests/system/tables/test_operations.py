@@ -21,6 +21,7 @@ import plain_containers
 import pytest
 from built import add_participant
 from depth import SOAK
+from driven_clock import elapse
 from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
@@ -247,7 +248,6 @@ async def created(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.setattr(memory.MemorySaver, "save_until_paused", save)
     monkeypatch.setattr(memory.MemorySaver, "finish", AsyncMock())
     monkeypatch.setattr(memory, "load", AsyncMock())
-    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0.01)
     await guest.create()
     yield guest
     guest.may_pack.set()
@@ -413,7 +413,7 @@ async def host_shutdown(guest: Guest) -> None:
 async def unfreeze(guest: Guest) -> None:
     running = guest.manager.require_running(100)
     guest.manager.starter.update_record(running, msgspec.structs.replace(running.record, needs_resume=True))
-    await quiesce._retry_resume(guest.manager, running)
+    await asyncio.gather(quiesce._retry_resume(guest.manager, running), elapse(quiesce.RETRY_INTERVAL_S))
     assert running.status == "running"
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from memory_store import MemoryStore
+from patient_loop import fast_forward
 
 from kvorum.access import GeneratedPassword, PamRealm, PveRealm, Realms, realms, stored_password
 from kvorum.access.realms import is_usable_hash, pam_service, verify_password
@@ -53,11 +54,11 @@ async def test_a_hanging_pam_module_blocks_only_a_few_threads(monkeypatch: pytes
     monkeypatch.setattr("kvorum.access.realms._MAX_PARALLEL_PAM_CHECKS", 2)
     realm = PamRealm("other")
     try:
-        with monkeypatch.context() as patch:
-            patch.setattr("kvorum.access.realms.PAM_TIMEOUT_S", 0.05)
-            for _ in range(4):
-                with pytest.raises(DeadlineExceeded):
-                    await realm.check("joe", "x")
+        fast_forward(400)
+        for _ in range(4):
+            with pytest.raises(DeadlineExceeded):
+                await realm.check("joe", "x")
+        fast_forward(1)
         assert len(started) <= 2
     finally:
         module_answers.set()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from patient_loop import fast_forward
 
-from kvorum.backup.vzdump import turns
 from kvorum.backup.vzdump.turns import Turn, Turns
 from kvorum.core.guest_types import GuestType
 
@@ -29,13 +29,13 @@ def test_a_job_passes_only_after_it_has_waited(running: Turn, waiting: Turn, pas
     assert waiting.may_run_beside(running) == passes
 
 
-async def test_a_tenants_slow_backup_holds_up_only_its_own_guest(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(turns, "PASS_AFTER_S", 0)
+async def test_a_tenants_slow_backup_holds_up_only_its_own_guest() -> None:
+    fast_forward(1000)
     queue, said, order = Turns(GuestType.VM.label), asyncio.Queue[str](), list[int]()
     slow, nightly = Turn("ann", "nas", False, False), Turn("root", "nas", False, False)
 
     async def back_up_all(left: list[int]) -> None:
-        async with queue.take(nightly, 60, print):
+        async with queue.take(nightly, 600, print):
             while left:
                 async with queue.next_guest(nightly, left, 60, said.put_nowait) as vmid:
                     left.remove(vmid)

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from driven_clock import hurry
 from memory_store import MemoryStore
 from msgspec.structs import replace
+from patient_loop import fast_forward
 from stand_ins import Everything, Lines
 
 from kvorum.cluster.methods import adoption, votes
@@ -54,8 +54,7 @@ async def test_the_absent_nodes_marks_and_sessions_are_forgotten(
     monkeypatch.setattr(votes, "expect_votes", force)
     monkeypatch.setattr(store, "adopt", lambda **_: asyncio.to_thread(force))
     if is_late:
-        monkeypatch.setattr(votes, "_QUORUM_S", 0.01)
-        hurry(1000)
+        fast_forward(300)
     with contextlib.suppress(*[DeadlineExceeded] * is_late):
         if command == "adopt":
             await (await adoption.adopt(ctx, adoption.Adopt(yes=True))).run(log)

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 from driven_clock import hurry
+from patient_loop import fast_forward
 from stand_ins import Lines
 
-from kvorum.core import recovery
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import Finisher, Pending, Recovery, Urgency
 
@@ -152,10 +152,8 @@ async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it() -> None:
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_only_urgent_finishers_are_awaited_and_a_slow_one_goes_on_alone(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(recovery, "CATCH_UP_S", 0.01)
+async def test_only_urgent_finishers_are_awaited_and_a_slow_one_goes_on_alone() -> None:
+    fast_forward(1000)
     events, first, second = list[str](), Kind(), Kind()
 
     async def hang(task_log: object) -> None:

@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
+from patient_loop import fast_forward
 
 from kvorum.core import scripts
 
@@ -13,10 +14,8 @@ def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-async def test_a_script_ends_although_its_background_child_keeps_the_output_open(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(scripts, "OUTPUT_GRACE_S", 0.01)
+async def test_a_script_ends_although_its_background_child_keeps_the_output_open(tmp_path: Path) -> None:
+    fast_forward(10)
     gate, mark = tmp_path / "gate", tmp_path / "mark"
     os.mkfifo(gate)
     descriptors = open_files()
@@ -25,6 +24,7 @@ async def test_a_script_ends_although_its_background_child_keeps_the_output_open
     try:
         await scripts.run("/bin/sh", "-c", script, on_output=lines.append, deadline_s=5)
     finally:
+        fast_forward(1)
         await asyncio.to_thread(gate.write_text, "go\n")
     async with asyncio.timeout(5):  # the child may still print, and the pipe is closed after its end
         while not mark.exists() or open_files() > descriptors:

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from driven_clock import hurry
 from fake_qemu import Qemu
+from patient_loop import fast_forward
 from stream_server import ConnectionHandler, unix_server
 
 from kvorum.core.guest_errors import GuestError
@@ -154,16 +155,15 @@ async def test_a_guest_that_sleeps_is_not_waited_for_any_longer(tmp_path: Path) 
 
 @pytest.mark.parametrize("answer", ["refused", "late refusal", "none", "taken", "no agent"])
 async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
-    tmp_path: Path, answer: str, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, answer: str
 ) -> None:
-    monkeypatch.setattr(agent, "SYNC_S", 0.1)
-    monkeypatch.setattr("kvorum.vm.machine.power.END_S", 0.1)
+    fast_forward()
     qemu = Qemu(VmConfig.parse(100, "agent: 1\n"))
 
     async def delay_answer() -> None:
         if answer == "none":
             await asyncio.Event().wait()
-        await asyncio.sleep(0.2 if answer == "late refusal" else 0)
+        await asyncio.sleep(2 * agent.SYNC_S if answer == "late refusal" else 0)
 
     def refuse(name: str, arguments: dict[str, Any]) -> Any:
         if answer != "taken":
@@ -171,7 +171,7 @@ async def test_the_power_button_is_pressed_if_the_agent_does_not_shut_down(
 
     async with fake_agent(tmp_path / "qga", refuse, during=delay_answer) as channel:
         agent_channel = AgentChannel(tmp_path / "nobody") if answer == "no agent" else channel
-        assert await switch_off(qemu, agent_channel, 2.0)  # type: ignore[arg-type]
+        assert await switch_off(qemu, agent_channel, 60.0)  # type: ignore[arg-type]
     assert qemu.commands == ["system_powerdown"]
 
 
@@ -203,10 +203,10 @@ async def test_a_freeze_that_fails_is_followed_by_a_thaw(tmp_path: Path) -> None
     assert commands == ["guest-fsfreeze-freeze", "guest-fsfreeze-thaw"]
 
 
-async def test_a_missing_agent_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_missing_agent_is_reported(tmp_path: Path) -> None:
     with pytest.raises(GuestError, match="QEMU guest agent is not running"):
         await AgentChannel(tmp_path / "nobody").execute("guest-ping")
-    monkeypatch.setattr(agent, "SYNC_S", 0.1)
+    fast_forward()
 
     async def silent(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()

@@ -7,11 +7,11 @@ import contextlib
 import msgspec
 import pytest
 from memory_store import MemoryStore
+from patient_loop import fast_forward
 
 from kvorum.core.errors import Failure, NoQuorum
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests.gate import Gate, Kind, Operation
-from kvorum.guests.gate import gate as gate_module
 from kvorum.guests.registry import Registry, config_path
 
 WITHOUT_DISKS = {
@@ -58,10 +58,8 @@ async def test_only_a_few_kinds_run_without_quorum(kind: Kind) -> None:
 @pytest.mark.parametrize(
     "kind", [kind for kind in Kind if kind not in (Kind.READ_DISKS, Kind.FILE_SYSTEMS)], ids=lambda k: k.name
 )
-async def test_a_reader_gives_way_to_whatever_needs_the_disks(
-    kind: Kind, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(gate_module, "READER_GRACE_S", 0.0)
+async def test_a_reader_gives_way_to_whatever_needs_the_disks(kind: Kind) -> None:
+    fast_forward(1000)
     gate = Gate(Registry(MemoryStore("n1")), list)
     reasons = await start_reader(gate)
     assert gate.busy(100) is None
@@ -82,10 +80,8 @@ async def test_a_refused_operation_does_not_disturb_a_reader() -> None:
 
 
 @pytest.mark.parametrize("kind", [Kind.BACKUP, Kind.ROLLBACK_TO_POINT], ids=lambda kind: kind.name)
-async def test_beside_a_long_job_a_reader_gives_way_only_to_that_job(
-    kind: Kind, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(gate_module, "READER_GRACE_S", 0.0)
+async def test_beside_a_long_job_a_reader_gives_way_only_to_that_job(kind: Kind) -> None:
+    fast_forward(1000)
     gate, job = Gate(Registry(MemoryStore("n1")), list), operation(kind)
     with contextlib.ExitStack() as stack:
         async with gate.hold(job):

@@ -15,11 +15,13 @@ import msgspec
 import pytest
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
+from patient_loop import fast_forward
 
 from kvorum.core import clock
 from kvorum.core.errors import NoQuorum
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.gate.gate import BUSY_WAIT_S
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Work
@@ -83,10 +85,10 @@ class World:
         membership = msgspec.structs.replace(self.store.membership, quorate=quorate, reason=reason)
         self.store.set_membership(membership)
 
-    async def up(self) -> Lines:
+    async def up(self, deadline_s: float = DEADLINE_S) -> Lines:
         """Starts the guests as at boot, and returns the log of the finished task."""
         upid = self.host.start_onboot_guests()
-        await asyncio.wait_for(self.tasks.running[upid], DEADLINE_S)
+        await asyncio.wait_for(self.tasks.running[upid], deadline_s)
         return self.tasks.logs[-1]
 
     async def down(self) -> Lines:
@@ -214,16 +216,14 @@ async def test_operations_interrupted_by_a_power_cut_keep_no_guest_off(world: Wo
     assert world.started_vmids == [100] and output.warnings == []
 
 
-async def test_missing_quorum_is_reported_with_the_remedy(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(host_boot, "QUORUM_DEADLINE_S", 0.01)
+async def test_missing_quorum_is_reported_with_the_remedy(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     world.quorum(False)
+    fast_forward(100_000)
     with pytest.raises(
         NoQuorum, match="not started; when the cluster has quorum, run: pvesh create /nodes/n1/startall"
     ):
-        await world.up()
+        await world.up(2 * host_boot.QUORUM_DEADLINE_S)
     assert world.started_vmids == [] and not world.mark.exists()
 
 
@@ -289,10 +289,7 @@ async def test_shutdown_cancels_a_running_startup(world: World) -> None:
     assert world.started_vmids == []
 
 
-async def test_shutdown_waits_for_a_running_operation_on_a_guest(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.01)
+async def test_shutdown_waits_for_a_running_operation_on_a_guest(world: World) -> None:
     await world.guest(100, "onboot: 1\n")
     await world.up()
     released = asyncio.Event()
@@ -306,7 +303,9 @@ async def test_shutdown_waits_for_a_running_operation_on_a_guest(
     log = Lines()
     log.wanted["is busy (migration)"] = logged = asyncio.Event()
     down = asyncio.ensure_future(_awaited(world.host.shutdown_work().run(log)))
-    await asyncio.wait_for(logged.wait(), DEADLINE_S)
+    fast_forward()
+    await asyncio.wait_for(logged.wait(), BUSY_WAIT_S + DEADLINE_S)
+    fast_forward(1)
     released.set()
     await asyncio.wait_for(down, DEADLINE_S)
     await task

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from driven_clock import hurry
+from patient_loop import fast_forward
 
 from kvorum.core.guest_errors import AgentAbsent, GuestError
 from kvorum.operations.vm.images import addresses, catalogue, plan, releases
@@ -107,15 +108,13 @@ def test_a_frame_shows_only_the_cards_own_address(frame: bytes, address: str) ->
     assert {str(addresses.in_frame(frame[:end], CARD) or "") for end in range(len(frame))} <= {"", address}
 
 
-async def test_an_ipv4_address_is_preferred_and_silence_ends_the_wait(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_an_ipv4_address_is_preferred_and_silence_ends_the_wait() -> None:
     tap, frames = socket.socketpair(type=socket.SOCK_DGRAM)
     with tap, frames:
         for frame in (ipv6("2001:db8::7"), arp(OTHER, "192.0.2.1"), arp(CARD, "192.0.2.7")):
             tap.send(frame)
         assert await addresses.find(MAC, frames, None, lambda: True, 60) == "192.0.2.7"
-        monkeypatch.setattr(addresses, "IPV4_WAIT_S", 0.01)
+        fast_forward()
         tap.send(ipv6("2001:db8::7"))
         assert await addresses.find(MAC, frames, None, lambda: True, 60) == "2001:db8::7"
         assert await addresses.find(MAC, frames, None, lambda: True, 0.01) == ""

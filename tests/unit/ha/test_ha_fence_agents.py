@@ -9,10 +9,11 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.daemons import fence_agents, power_switch
+from kvorum.ha.daemons import fence_agents
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing.fence_devices import (
     FenceDevice,
@@ -55,7 +56,7 @@ async def strip(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[Strip]:
     agent.write_text(Path(fence_lab.__file__).read_text())
     agent.chmod(agent.stat().st_mode | stat.S_IXUSR)
     monkeypatch.setattr(fence_agents, "FOLDER", tmp_path)
-    monkeypatch.setattr(power_switch, "RETRY_S", 0.01)
+    hurry(500)
     yield strip
     server.close()
 

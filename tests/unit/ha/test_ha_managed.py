@@ -11,6 +11,7 @@ import declared_files
 import pytest
 from built import services_in
 from command_lines import FACTS
+from driven_clock import hurry
 from guests_world import Node, NodeView
 from memory_store import MemoryStore
 from skips import needs_qemu
@@ -220,8 +221,7 @@ async def test_a_recovery_ends_the_state_error_by_one_write(
     store: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """So its daemon may die at any moment."""
-    for wait in ("OWN_END_S", "TTL_S"):
-        monkeypatch.setattr(managed, wait, 0)
+    hurry(1000)
     monkeypatch.setattr(managed, "node_versions", Mock())
     record = model.ManagerStatus({"vm:100": model.Status(model.State.ERROR, "n2", "first")})
     await store.write("ha/manager_status", render_status(record, "n1", 0))

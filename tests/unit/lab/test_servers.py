@@ -27,12 +27,12 @@ class Ticking:
         self.held = held
 
 
-async def test_an_idle_server_waits_for_a_busy_one_but_not_for_one_that_is_off(monkeypatch):
-    monkeypatch.setattr(clocks, "POLL_S", 0)
+async def test_an_idle_server_waits_for_a_busy_one_but_not_for_one_that_is_off():
     idle, busy, off = Ticking(0.0625), Ticking(0.015625), Ticking(0, on=False)
     clock = clocks.SharedClock()
     task = asyncio.create_task(clock.keep_in_step([idle, busy, off]))
     while busy.seconds < 10.5:
+        asyncio.get_running_loop().skip(clocks.POLL_S)
         await asyncio.sleep(0)
         assert abs(idle.seconds - busy.seconds) <= 0.1
     task.cancel()

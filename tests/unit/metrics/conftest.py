@@ -3,12 +3,11 @@
 from pathlib import Path
 
 import pytest
+from driven_clock import hurry
 from metrics_world import World
-
-from kvorum.metrics import transport
 
 
 @pytest.fixture
-async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
-    monkeypatch.setattr(transport, "REFUSAL_WAIT_S", 0.01)  # loopback refuses at once
+async def world(tmp_path: Path) -> World:
+    hurry(25)  # each datagram waits for a refusal, which loopback gives at once
     return await World(tmp_path).fill()

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 from aiohttp import web
 from metrics_world import NODE, SERVERS, World, encoded, eventually, free_port, http_server
+from patient_loop import fast_forward
 from three_nodes import ThreeNodes
 
 from kvorum.cluster.keys import certificates
@@ -200,9 +201,7 @@ async def test_udp_is_never_called_ok_and_an_old_node_is_named(world: World) -> 
             assert len(packet) <= 512 - 48 and packet.endswith(b"\n")
 
 
-async def test_a_hanging_server_loses_readings_and_holds_up_no_other(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_hanging_server_loses_readings_and_holds_up_no_other(world: World) -> None:
     answers = asyncio.Event()
 
     async def hang(request: web.BaseRequest) -> web.Response:
@@ -214,7 +213,6 @@ async def test_a_hanging_server_loses_readings_and_holds_up_no_other(
         await world.add("slow", "influxdb", slow, influxdbproto="http", timeout=0)
         await world.add("fast", "influxdb", fast, influxdbproto="http")
         answers.clear()
-        monkeypatch.setattr(transport, "DEADLINE_S", 3600)
         hanging, other = await world.exporter.send()
         await other
         await world.send()
@@ -228,10 +226,10 @@ async def test_a_hanging_server_loses_readings_and_holds_up_no_other(
         await hanging
         assert await world.exporter.problems() == []
         answers.clear()
-        monkeypatch.setattr(transport, "DEADLINE_S", 0.05)
+        fast_forward()
         await world.send()
         assert world.exporter.states["slow"].error.endswith("no answer in time")
-        monkeypatch.setattr(transport, "DEADLINE_S", 3600)
+        fast_forward(1)
         answers.set()
         await world.send()
         answers.clear()
@@ -273,7 +271,7 @@ async def test_a_dead_name_server_takes_one_thread(monkeypatch: pytest.MonkeyPat
         raise socket.gaierror(socket.EAI_NONAME, "unknown")
 
     monkeypatch.setattr(socket, "getaddrinfo", hang)
-    monkeypatch.setattr(lookup, "DEADLINE_S", 0.01)
+    fast_forward()
     for _ in range(3):
         with pytest.raises(OSError, match="no answer in time"):
             await lookup.addresses("db.invalid")

@@ -112,7 +112,7 @@ async def test_a_hanging_corosync_takes_one_thread(world: World, monkeypatch: py
     def hang() -> None:
         asked.append(True)
         released.wait()
-        raise CorosyncGone("stopped")
+        raise CorosyncGone("cmap_initialize", "CS_ERR_LIBRARY")
 
     async def is_asked() -> bool:
         return (await scrape(world))["kvorum_quorate",] == 1 and bool(asked)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from driven_clock import elapse
 
 from kvorum.core.errors import ParameterError
 from kvorum.node.disks import health, inventory, smart, zpool
@@ -83,14 +84,14 @@ async def test_a_failed_disk_a_silent_disk_and_a_missing_smartctl_are_reported(t
     ],
 )
 async def test_only_a_sleeping_disk_keeps_its_last_report(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, message: str, is_asleep: bool
+    tmp_path: Path, message: str, is_asleep: bool
 ) -> None:
-    monkeypatch.setattr(health, "SMART_EVERY_S", 0.0)
     tools, mute = Smartctl(), {"smartctl": {"messages": [{"string": message}], "exit_status": 2}}
     watcher = Health(tools, tmp_path / "sectors")
 
     async def after(answer: Any) -> tuple[str, list[str]]:
         tools.answer = answer
+        await elapse(health.SMART_EVERY_S)
         problems = await watcher.disk_problems("n1")
         return (await watcher.read(DISK, wake=False)).health, [problem.code for problem in problems]
 

@@ -72,10 +72,9 @@ def pair(local: str, *, n2_online: bool = True) -> MemoryStore:
 
 
 @pytest.fixture
-async def api(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[socket.socket]:
+async def api() -> AsyncIterator[socket.socket]:
     """A bound socket that stands for n2's API. It refuses connections until the test calls ``listen``."""
     hurry(50)
-    monkeypatch.setattr(ports, "PROBE_S", 60)
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         yield server

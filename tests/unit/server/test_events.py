@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import pytest
 from api_schema import event_faults
+from patient_loop import fast_forward
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -57,7 +58,8 @@ async def listening(
     cluster: "Cluster", query: str = "", last: str = "", headers: dict[str, str] | None = None
 ) -> AsyncIterator[Stream]:
     sent = dict(headers or await cluster.login()) | ({"Last-Event-ID": last} if last else {})
-    async with cluster.client.get(f"{cluster.n1.url}/api2/events{query}", headers=sent) as answer:
+    url = f"{cluster.n1.url}/api2/events{query}"
+    async with cluster.client.get(url, headers=sent, timeout=aiohttp.ClientTimeout(total=120)) as answer:
         assert (answer.status, answer.content_type) == (200, "text/event-stream")
         yield Stream(answer)
 
@@ -155,17 +157,19 @@ async def test_silence_is_broken_by_comments_and_an_expired_ticket_ends_the_stre
     from kvorum.access import Authentication
     from kvorum.core.errors import AuthenticationError
 
-    monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.05)
     async with listening(cluster) as stream:
         await stream.until("hello")
-        async with asyncio.timeout(10):
+        fast_forward()
+        async with asyncio.timeout(2 * endpoint.KEEP_ALIVE_S):
             while b"still here" not in await stream.answer.content.readline():
                 pass
+        fast_forward(1)
 
         def expired(*_: object, **__: object) -> None:
             raise AuthenticationError("permission denied - invalid PVE ticket")
 
         monkeypatch.setattr(Authentication, "identify", expired)
+        asyncio.get_running_loop().skip(endpoint.KEEP_ALIVE_S)
         assert (await stream.until("expired"))["message"] == "permission denied - invalid PVE ticket"
         assert await stream.next() == ("", None)
 
@@ -272,12 +276,14 @@ async def test_the_streams_of_one_user_are_limited(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoint, "MAX_PER_USER", 2)
-    monkeypatch.setattr(endpoint, "KEEP_ALIVE_S", 0.1)  # a keep-alive reveals that the client has gone
     monkeypatch.setattr(endpoint, "ROOT", "nobody else")
     headers, url = await cluster.login(), f"{cluster.n1.url}/api2/events"
     async with listening(cluster, headers=headers):
         async with listening(cluster, headers=headers), cluster.client.get(url, headers=headers) as answer:
             assert answer.status == 503
+        fast_forward()
+        await asyncio.sleep(2 * endpoint.KEEP_ALIVE_S)  # a keep-alive reveals that the client has gone
+        fast_forward(1)
         async with asyncio.timeout(20):
             while True:
                 async with cluster.client.get(url, headers=headers) as answer:

@@ -14,7 +14,9 @@ from typing import Any
 
 import pytest
 from built import daemon_in
+from driven_clock import hurry
 from memory_store import MemoryStore
+from patient_loop import fast_forward
 from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
@@ -156,10 +158,8 @@ async def test_what_cannot_be_finished_is_kept_and_stays_listed(tmp_path: Path, 
     assert is_locked(store) == bool(left.config) and all((tmp_path / path).exists() for path in left.files)
 
 
-async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.replication.copies.failover_runner.PAUSE_S", 0.0)
+async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended(tmp_path: Path) -> None:
+    hurry(20)
     left = Left(
         "the failover of VM 100", "lock: rollback\n", store=JOB | {"ha/failover/100": json.dumps(FAILOVER)}
     )
@@ -172,13 +172,11 @@ async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended
     assert not is_locked(store) and not store.names("ha/failover") and await leftovers.find() == []
 
 
-async def test_the_clean_up_of_a_busy_guest_is_tried_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.0)
+async def test_the_clean_up_of_a_busy_guest_is_tried_again(tmp_path: Path) -> None:
     daemon, store = await restarted(tmp_path, FINISHED["snapshot"])
     finisher = daemon.services.get(Snapshots).finisher
     async with daemon.services.get(GuestManager).gate.hold(Operation(Kind.CLEAN_UP, 100, Origin.RECOVERY)):
+        fast_forward()
         await finisher.finish(None)
     assert is_locked(store) and finisher.needs_recovery.is_set()
 

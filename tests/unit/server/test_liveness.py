@@ -3,17 +3,15 @@
 import asyncio
 
 import pytest
-from driven_clock import hurry
+from patient_loop import fast_forward
 
 from kvorum.core.errors import Unreachable
-from kvorum.server import liveness
 from kvorum.server.liveness import PROBE_INTERVAL_S, PROBE_TIMEOUT_S, LivenessProbe
 
 
 @pytest.fixture(autouse=True)
-async def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    hurry(50)
-    monkeypatch.setattr(liveness, "PROBE_TIMEOUT_S", 0.05)
+async def quick() -> None:
+    fast_forward()
 
 
 class Listener:
@@ -38,7 +36,7 @@ class Listener:
             self.at_once -= 1
 
 
-def test_a_node_that_dies_just_after_a_probe_is_reported_within_three_seconds() -> None:
+async def test_a_node_that_dies_just_after_a_probe_is_reported_within_three_seconds() -> None:
     assert PROBE_INTERVAL_S + PROBE_TIMEOUT_S < 3 - 0.5  # half a second for everything else
 
 
@@ -46,14 +44,14 @@ async def test_a_quick_answer_needs_no_probe() -> None:
     listener = Listener()
     async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
         await asyncio.sleep(0)
-    await asyncio.sleep(0.1)
+    await asyncio.sleep(5)
     assert listener.probes == 0
 
 
 async def test_a_slow_node_is_waited_for() -> None:
     listener = Listener(answers=1000)
     async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
-        await asyncio.sleep(0.2)
+        await asyncio.sleep(10)
     assert listener.probes > 2
 
 
@@ -68,7 +66,7 @@ async def test_a_dead_node_is_named(answers: int, error: Exception | None) -> No
 async def test_a_node_whose_pveproxy_restarts_is_alive() -> None:
     listener = Listener(error=ConnectionRefusedError())
     async with LivenessProbe(listener).awaiting("n2", "10.0.0.2"):
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(5)
     assert listener.probes > 1
 
 
@@ -83,7 +81,7 @@ async def test_all_waiters_share_the_probes_and_their_result() -> None:
         except Unreachable:
             ends.append(listener.at_once)
 
-    await asyncio.wait_for(asyncio.gather(*(wait() for _ in range(50))), 5)
+    await asyncio.wait_for(asyncio.gather(*(wait() for _ in range(50))), 60)
     assert (len(ends), listener.probes) == (50, 3)
     async with probe.awaiting("n2", "10.0.0.2"):  # and nothing is left behind
         await asyncio.sleep(0)

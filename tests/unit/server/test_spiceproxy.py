@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from patient_loop import fast_forward
 
 from kvorum.access import Authentication, SpiceTicket
 from kvorum.core.errors import KvorumError
@@ -225,7 +226,7 @@ async def test_a_node_that_is_away_or_unknown_is_named(world: World) -> None:
     ids=["empty", "incomplete", "long", "longer than the buffer", "late"],
 )
 async def test_another_nodes_bad_response_is_not_the_clients_error(
-    world: World, monkeypatch: pytest.MonkeyPatch, response: bytes | None
+    world: World, response: bytes | None
 ) -> None:
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError):
@@ -236,7 +237,7 @@ async def test_another_nodes_bad_response_is_not_the_clients_error(
             await reader.read()
 
     if response is None:
-        monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 1.0)
+        fast_forward(20)
     async with await asyncio.start_server(respond, "127.0.0.3", world.port):
         answer = await world.refusal(f"CONNECT {world.ticket('gone')}:61000 HTTP/1.0")
     assert answer.startswith("HTTP/1.0 502 ") and "node 'gone'" in answer
@@ -247,18 +248,16 @@ async def test_a_forwarded_connection_is_not_forwarded_again(world: World) -> No
     assert answer.startswith("HTTP/1.0 502 ") and "'n2' is not this node" in answer
 
 
-async def test_a_silent_client_is_disconnected(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 0.1)
+async def test_a_silent_client_is_disconnected(world: World) -> None:
+    fast_forward(50)
     reader, writer = await world.raw()
     async with asyncio.timeout(15):
         assert (await reader.read()).startswith(b"HTTP/1.0 408 ")
     writer.close()
 
 
-async def test_a_client_that_never_begins_tls_is_let_go(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(proxy, "TLS_DEADLINE_S", 0.1)
+async def test_a_client_that_never_begins_tls_is_let_go(world: World) -> None:
+    fast_forward(50)
     reader, writer = await world.raw()
     writer.write(f"CONNECT {world.ticket('n1')}:61000 HTTP/1.0\r\n\r\n".encode())
     async with asyncio.timeout(15):
@@ -273,8 +272,7 @@ async def test_one_connection_too_many_is_refused(world: World, monkeypatch: pyt
     writer.close()
 
 
-async def test_the_proxy_exits_after_an_idle_time(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 60.0)
+async def test_the_proxy_exits_after_an_idle_time(cluster: Any) -> None:
     serving, ended = (
         proxy.SpiceProxy(spiceproxy.StoredCluster(cluster.n1.store), Path("none")),
         asyncio.Event(),

@@ -6,13 +6,14 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from patient_loop import fast_forward
 from storage_api import ROUTER, World
 
 from kvorum.cli.table import Table
 from kvorum.cli.usage import command_help
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Identity
-from kvorum.storage import StorageError, storages
+from kvorum.storage import StorageError
 from kvorum.storage.descriptions import describe
 from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -93,8 +94,8 @@ async def test_a_new_kind_that_hangs_is_refused_and_undone(
             await asyncio.Event().wait()
 
     monkeypatch.setitem(KINDS, "hanging", Hanging)
-    monkeypatch.setattr(storages, "TEST_DEADLINE_S", 0.5)
-    with pytest.raises(StorageError, match=r"was not added.*did not answer within 0.5 s"):
+    fast_forward()
+    with pytest.raises(StorageError, match=r"was not added.*did not answer within 40 s"):
         await add(world, {"type": "hanging", "storage": "slow", "path": str(tmp_path)})
     assert undone == ["slow"] and world.text("storage.cfg") is None
 

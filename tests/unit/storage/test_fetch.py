@@ -10,6 +10,7 @@ from typing import Any
 
 import aiohttp
 import pytest
+from patient_loop import fast_forward
 from stream_server import tcp_server
 
 from kvorum.storage import StorageError, fetch
@@ -96,18 +97,18 @@ async def test_a_timeout_names_the_time_that_has_passed(
 
 
 @pytest.mark.parametrize("start", [b"Name: ", b"Content-Length: 1000000\r\n\r\n"], ids=["headers", "body"])
-async def test_a_server_that_trickles_is_given_up(monkeypatch: pytest.MonkeyPatch, start: bytes) -> None:
+async def test_a_server_that_trickles_is_given_up(start: bytes) -> None:
     async def trickle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\n" + start)
         while True:
             writer.write(b"x")
             await writer.drain()
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(4)
 
-    monkeypatch.setattr(fetch, "READ_TIMEOUT_S", 0.3)
-    async with tcp_server(trickle) as port, asyncio.timeout(30):
-        with pytest.raises(StorageError, match=r"did not answer within 0\.3 s"):
+    fast_forward(200)
+    async with tcp_server(trickle) as port, asyncio.timeout(600):
+        with pytest.raises(StorageError, match=r"did not answer within 60 s"):
             async with fetch.fetching(f"http://127.0.0.1:{port}/x.iso", True) as (_, chunks):
                 async for _ in chunks:
                     pass

@@ -12,6 +12,7 @@ import pytest
 from fake_lvm import FakeLvm
 from lvm_facts import plain_group
 from memory_store import MemoryStore
+from patient_loop import fast_forward
 
 from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
@@ -74,7 +75,7 @@ async def test_readers_share_a_report_that_began_after_they_asked(
 async def test_the_readers_of_a_group_that_hangs_cost_one_thread(
     lvm: FakeLvm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(group, "DEADLINE_S", 0.05)
+    fast_forward(2000)
     pve, held, before = plain_group("pve"), Held("vgs", monkeypatch), set(threading.enumerate())
     for _ in range(5):
         with pytest.raises(StorageError, match="volume group 'pve' did not answer within"):

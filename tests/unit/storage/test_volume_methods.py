@@ -13,6 +13,7 @@ import threading
 from pathlib import Path
 
 import pytest
+from patient_loop import fast_forward
 from skips import needs_qemu
 from storage_world import ROOT, File, World
 
@@ -306,11 +307,11 @@ async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outd
         return [Volume(volid="local:disk", content="images", format="raw", size=0, vmid=vmid)]
 
     monkeypatch.setattr(DirectoryStorage, "list_blocking", listing)
-    with monkeypatch.context() as patch:
-        patch.setattr("kvorum.storage.storages.CONTENT_DEADLINE_S", 0.01)
-        for vmid in (100, 100, 101):
-            with pytest.raises(StorageError, match="did not answer"):
-                await storages.content("local", vmid)
+    fast_forward(200)
+    for vmid in (100, 100, 101):
+        with pytest.raises(StorageError, match="did not answer"):
+            await storages.content("local", vmid)
+    fast_forward(1)
     recovered.set()
     listings = await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))
     results = [[volume.vmid for volume in listing] for listing in listings]

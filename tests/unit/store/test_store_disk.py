@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from patient_loop import fast_forward
 
 from kvorum.core import malloc_trim
 from kvorum.store import Change, File, Member
@@ -92,8 +93,7 @@ async def test_memory_is_given_back_once_after_each_pause(
     path, loop = tmp_path / "config.db", asyncio.get_running_loop()
     load(path)
     releases: asyncio.Queue[None] = asyncio.Queue()
-    monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
+    fast_forward(20)
     monkeypatch.setattr(
         malloc_trim,
         "release_free_memory",
@@ -119,7 +119,7 @@ async def test_memory_is_given_back_also_when_a_full_batch_ended_the_burst(
     path, released, loop = tmp_path / "config.db", asyncio.Event(), asyncio.get_running_loop()
     load(path)
     monkeypatch.setattr(checkpointer, "PAUSE_SECONDS", 30)
-    monkeypatch.setattr(checkpointer, "IDLE_SECONDS", 0.01)
+    fast_forward(20)
     monkeypatch.setattr(checkpointer, "BATCH", 2)
     monkeypatch.setattr(
         malloc_trim, "release_free_memory", lambda: loop.call_soon_threadsafe(released.set) and None

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import cast
 
 import pytest
+from driven_clock import hurry
 
 from kvorum.corosync import Flag, RingId, Votequorum
 from kvorum.corosync.cpg import Address
@@ -240,7 +241,7 @@ async def test_the_group_pauses_before_it_connects_again_after_a_refusal(
         asyncio.get_running_loop().call_soon(events.append, "other work")
         raise CorosyncDenied("votequorum_initialize", "CS_ERR_ACCESS")
 
-    monkeypatch.setattr("kvorum.store.group.corosync._RETRY_SECONDS", 0.0)
+    hurry()
     monkeypatch.setattr(group, "_open_votes", refuse)
     monkeypatch.setattr(group, "_listen", lambda: None)
     with pytest.raises(asyncio.CancelledError):

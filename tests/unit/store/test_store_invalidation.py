@@ -8,13 +8,15 @@ import time
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
+from driven_clock import settle
+from patient_loop import fast_forward
 
 from kvorum.store.fuse import invalidation
 from kvorum.store.fuse.invalidation import Invalidation
 
 
-async def test_a_notification_that_hangs_is_noticed_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(invalidation, "STALL_SECONDS", 0.05)
+async def test_a_notification_that_hangs_is_noticed_once() -> None:
+    fast_forward()
     stalled, release, calls = asyncio.Event(), threading.Event(), []
 
     def noticed() -> None:
@@ -23,15 +25,14 @@ async def test_a_notification_that_hangs_is_noticed_once(monkeypatch: pytest.Mon
 
     queue = Invalidation(noticed)
     queue.put(lambda: release.wait(10) and None)
-    await asyncio.wait_for(stalled.wait(), 5)
+    await asyncio.wait_for(stalled.wait(), 60)
     queue.put(lambda: None)
     assert calls == [1]
     release.set()
     queue.close()
 
 
-async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(invalidation, "STALL_SECONDS", 0.2)
+async def test_a_pause_of_the_whole_machine_is_no_stall() -> None:
     started, release, calls = threading.Event(), threading.Event(), []
     queue = Invalidation(lambda: calls.append(1))
 
@@ -41,8 +42,8 @@ async def test_a_pause_of_the_whole_machine_is_no_stall(monkeypatch: pytest.Monk
 
     queue.put(notify)
     assert started.wait(5)
-    time.sleep(0.5)  # simulates a pause of both the loop and the kernel
-    await asyncio.sleep(0)
+    asyncio.get_running_loop().skip(3 * invalidation.STALL_SECONDS)  # a pause of both the loop and the kernel
+    await settle()
     release.set()
     notified = asyncio.Event()
     queue.when_processed(notified.set)

@@ -7,7 +7,7 @@ import json
 import time
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.node.disks import inventory, smart, zpool
 from kvorum.node.disks.inventory import Row
@@ -35,7 +35,7 @@ class Health:
         """Ask a disk. Unless ``wake``, a recent report will do, and a sleeping disk keeps its last one."""
         key = f"{disk['devpath']} {disk.get('serial')}"
         read_at, last = self._reports.get(key, (-SMART_EVERY_S, Report()))
-        if not wake and time.monotonic() - read_at < SMART_EVERY_S and last is not _SILENT:
+        if not wake and clock.now() - read_at < SMART_EVERY_S and last is not _SILENT:
             return last
         command = ("smartctl", "-j", "-i", "-H", "-A", "-l", "ssd", "-n", "never" if wake else "standby")
         try:
@@ -47,7 +47,7 @@ class Health:
             self._verdicts[key] = report
         elif key in self._verdicts:
             kept = self._verdicts[key] if report.is_asleep else _SILENT
-        self._reports[key] = time.monotonic(), kept
+        self._reports[key] = clock.now(), kept
         return report if wake else kept
 
     async def read_all(self, rows: list[Row]) -> list[tuple[Row, Report]]:
