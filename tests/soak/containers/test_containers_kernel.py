@@ -53,8 +53,8 @@ async def boot():
     async with staging.staged(own.stage, config, {"rootfs": root}):
         join = 'echo 0 >/sys/fs/cgroup/unit/cgroup.procs; exec "$@" </dev/null >/dev/null 2>&1'
         monitor = subprocess.Popen(["sh", "-c", join, "sh", *unit.start_command(own, config)])
-        while not log.has_started(files.read(own.log)):
-            assert monitor.poll() is None, log.reason(files.read(own.log))
+        while not log.has_started(own.log.read_text(errors="replace")):
+            assert monitor.poll() is None, log.reason(own.log.read_text(errors="replace"))
             await asyncio.sleep(0.2)
 
 asyncio.run(boot())
