@@ -85,8 +85,10 @@ INFO: Backup job finished successfully"""
 async def test_a_backup_in_the_same_second_does_not_replace_the_previous_one(
     saved: Saved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    moments = iter((1_700_000_000.1, 1_700_000_000.99, 1_700_000_001.0))
-    clock = SimpleNamespace(time=lambda: next(moments), strftime=time.strftime, localtime=time.gmtime)
+    moments = iter((1_700_000_000.1, 1_700_000_000.99))
+    clock = SimpleNamespace(
+        time=lambda: next(moments, 1_700_000_001.0), strftime=time.strftime, localtime=time.gmtime
+    )
     monkeypatch.setattr("kvorum.backup.vzdump.targets.time", clock)
     await saved.back_up()
     await saved.back_up()
