@@ -115,6 +115,16 @@ async def test_a_kernel_that_cannot_filter_guests_still_filters_the_node(node: N
     assert await node.problems() == ["firewall-kernel"]
 
 
+async def test_a_refused_switch_leaves_no_problem(node: Node, monkeypatch) -> None:
+    node.kernel.filters_bridges.return_value = False
+    await node.switch_on()
+    monkeypatch.setattr("socket.if_nameindex", lambda: [(7, "tap100i0")])
+    with pytest.raises(GuestError):
+        async with changing(node.loader, PLAIN, FILTERED):
+            pass
+    assert await node.problems() == []
+
+
 async def test_a_node_knows_before_a_guest_comes_that_it_could_not_filter_it(node: Node) -> None:
     node.kernel.filters_bridges.return_value = False
     await node.switch_on()

@@ -81,9 +81,9 @@ class CardFilter(Protocol):
 @asynccontextmanager
 async def changing(card_filter: CardFilter, old: Port, new: Port) -> AsyncIterator[None]:
     """Surrounds the change of a connected card. It stays filtered as long as either setting asks for that."""
-    if new.has_firewall:
-        await card_filter.admit(new)
     try:
+        if new.has_firewall:
+            await card_filter.admit(new)
         yield
     except BaseException:
         with suppress(GuestError):
