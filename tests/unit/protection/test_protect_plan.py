@@ -182,3 +182,13 @@ def test_a_guest_with_a_job_is_backed_up_unless_the_last_run_has_left_a_backup(
 def test_a_job_that_writes_to_a_folder_is_not_done_if_it_has_failed(failed: bool, state: str) -> None:
     nightly = job("vmid 100;dumpdir /srv/dump;schedule 02:00")
     assert planned(guest(backup_job=nightly, backup_failed=failed)).backup.state == state
+
+
+@pytest.mark.parametrize("has_replica", [True, False])
+def test_a_job_to_a_node_that_a_strict_rule_forbids_does_not_count(has_replica: bool) -> None:
+    cluster = with_rule(NodeAffinity("rack", frozenset({"vm:100"}), {"n1": 0, "n3": 0}, strict=True))
+    steps = planned(guest(ha_state="started", jobs=[TO_N2], has_replica=has_replica), cluster).replica.steps
+    assert [(step.kind, step.settings["target"]) for step in steps] == [
+        ("add-job", "n3"),
+        ("replicate", "n3"),
+    ]

@@ -184,7 +184,8 @@ def _find_shortage(board: Board, sid: str) -> Finding:
     if not allowed and (obstacle := board.obstacle(sid)):
         return Finding(Cause.FIT, f"{NO_FIT} {obstacle}")
     if not allowed:
-        return Finding(Cause.RULES, "Its rules allow no other node that is online.")
+        replica = "" if disk_nodes is None else " and has its replica"
+        return Finding(Cause.RULES, f"Its rules allow no other node that is online{replica}.")
     free = {node: board.free_memory(node) for node in allowed - board.forbidden_nodes(sid)}
     if not free:
         return Finding(Cause.APART, f"A rule keeps it apart from resources on {', '.join(sorted(allowed))}.")

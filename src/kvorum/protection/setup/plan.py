@@ -252,11 +252,13 @@ def _replica_steps(
 ) -> list[Step] | Obstacle:
     if guest.config.template or not guest.failovers:
         return _TEMPLATE if guest.config.template else _ALONE
-    if guest.has_replica or not guest.local_disks:
+    forbidden = [job for job in guest.jobs if not cluster.ha.constraints.allows(guest.sid, job.target)]
+    is_useless = forbidden and all(job in forbidden for job in _active(guest))
+    if (guest.has_replica and not is_useless) or not guest.local_disks:
         return []
     if not (copied := _copied(guest)):
         return _excluded(*guest.local_disks)
-    jobs = (job for job in (*_active(guest), *guest.jobs) if not job.removing)
+    jobs = (job for job in (*_active(guest), *guest.jobs) if not (job.removing or job in forbidden))
     if job := next((job for job in jobs if job.target in cluster.memory), None):
         text, settings = f"enable the replication job to {job.target}", {"target": job.target}
         enable = Step(kind="enable-job", text=text, nodes=[guest.node], job=job.id, settings=settings)
