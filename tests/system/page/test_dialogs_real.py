@@ -332,7 +332,10 @@ def test_a_save_succeeds_after_two_changes_that_overlapped_the_page_s_requests(
     api("PUT", path, description="second", name="post")
     expect(root.get_by_role("heading", level=1)).to_contain_text("post")
     late, answer = held[0]
+    finished = []
+    root.on("requestfinished", lambda request: finished.append(request.url))
     late.fulfill(response=answer)
+    wait_until(root, lambda: sum("/103/pending" in url for url in finished) >= 2)  # the page reads again
     expect(root.get_by_role("row", name="Notes")).to_contain_text("second")
 
     root.get_by_role("button", name="Edit: Name").click()
