@@ -109,6 +109,8 @@ def _explain(type: GuestType, vmid: str, section: str, key: str) -> tuple[str, s
             f"{guest} has its saved memory there",
             f"start the {type.noun} first ({type.command} start {vmid})",
         )
+    if key == "rootfs":
+        return f"{guest} has it as {key}", f"destroy the {type.noun} instead ({command} destroy {vmid})"
     how = (
         f"disk unlink {vmid} --idlist {key} --force 1"
         if type is GuestType.VM

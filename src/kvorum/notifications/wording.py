@@ -104,7 +104,7 @@ has succeeded.
     "fencing": (
         "Node '{{node}}' is being fenced",
         """\
-The HA manager has lost node '{{node}}' and waits until it is certainly off. Then it starts the node's VMs
+The HA manager has lost node '{{node}}' and waits until it is certainly off. Then it starts the node's guests
 on other nodes.
 """,
     ),
