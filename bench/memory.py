@@ -10,21 +10,26 @@ Memory is PSS (proc_pid_smaps_rollup(5)), which divides each shared page among i
 from __future__ import annotations
 
 import json
-import shutil
+import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
 
 from contenders import PAGE_PORT, compare
 from figures import show
 from playwright.sync_api import sync_playwright
 
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
+
+import chromium
+
 from kvorum.lab import Lab
 from kvorum.lab.demo import DemoCluster
 
 UNITS = ("pve-cluster", "pvedaemon", "pveproxy", "pve-ha-crm", "pve-ha-lrm")
-SETTLE_S, IDLE_S = 20, 60
+SETTLE_S, IDLE_S = 40, 60
+"""A daemon samples faster for half a minute after a guest's start or a visit to the page."""
 PROTECT = """
-systemctl enable --now pve-ha-crm
 qm create 100 --memory 32 --vga none --scsi0 local:1,format=qcow2
 pvesr create-local-job 100-0 n2 --schedule '*/15'
 pvesr run --id 100-0
@@ -81,10 +86,19 @@ def sample(lab: Lab, machine: str, units: Sequence[str], **names: str) -> None:
     show("memory", **names, **figures)
 
 
+def protect(cluster: DemoCluster) -> None:
+    """Put a replicated VM under HA. The manager on n1 starts first, and so becomes the master."""
+    for node in cluster.nodes:
+        cluster.run(node, "systemctl", "start", "pve-ha-lrm", *(["pve-ha-crm"] if node == "n1" else []))
+    cluster.run("n1", "sh", "-ec", PROTECT)
+    for node in cluster.nodes:
+        cluster.run(node, "systemctl", "start", "pve-ha-crm")
+
+
 def visit_page(password: str) -> None:
     """Log in, and open the main views."""
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        browser = chromium.start(playwright)
         page = browser.new_page(ignore_https_errors=True)
         page.goto(url := f"https://127.0.0.1:{PAGE_PORT}/")
         page.locator("#password").fill(password)
@@ -99,7 +113,7 @@ def visit_page(password: str) -> None:
 def kvorum(version: str, cluster: DemoCluster) -> None:
     """Measure both states."""
     sample(cluster.lab, "n1", UNITS, of=version, state="empty")
-    cluster.run("n1", "sh", "-ec", PROTECT)
+    protect(cluster)
     visit_page(cluster.lab.password)
     sample(cluster.lab, "n1", UNITS, of=version, state="protected")
 
