@@ -159,13 +159,14 @@ async def mounted(tmp_path: Path) -> AsyncIterator[MountedStore]:
 
 @pytest.fixture
 def make_lab(
-    lab_host: None, tmp_path: Path, request: pytest.FixtureRequest
+    lab_host: None, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
 ) -> Iterator[Callable[[Plan], Lab]]:
     """Creates one lab for this test alone, and always takes it down.
 
     Prints the machines' journals after a failure, because they are deleted with the lab.
     """
-    with _lab_factory(tmp_path / "lab", lambda: request.node.stash.get(_FAILED, False)) as make:
+    folder = tmp_path_factory.mktemp("lab")  # with the test's name, the sockets' paths would be too long
+    with _lab_factory(folder, lambda: request.node.stash.get(_FAILED, False)) as make:
         yield make
 
 
