@@ -39,21 +39,23 @@ def host_links():
 
 
 @pytest.fixture
-def clean(tmp_path):
+def clean(tmp_path_factory):
+    base = tmp_path_factory.getbasetemp()
+    before = set(base.glob("lab[0-9]*"))
     yield
-    assert traces(tmp_path) == []
+    [lab_folder] = set(base.glob("lab[0-9]*")) - before
+    assert traces(lab_folder) == []
     assert host_links() == set()
-    lab_folder = tmp_path / "lab"
-    assert not lab_folder.exists() or not list(lab_folder.iterdir())
+    assert not list(lab_folder.iterdir())
 
 
 def group(lab):
     return lab._cgroup().path
 
 
-def test_an_orderly_down_leaves_nothing(clean, make_lab, tmp_path):
+def test_an_orderly_down_leaves_nothing(clean, make_lab):
     lab = make_lab(Plan(1, 1, lossy=True))
-    assert traces(tmp_path)
+    assert traces(lab.places.state.parent)
     cgroup = group(lab)
     assert lab.down()
     assert not cgroup.exists()
