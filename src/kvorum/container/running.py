@@ -151,6 +151,11 @@ class RunningContainer(Running):
             self._has_booted.set()
 
     async def _boot(self, log_line: LogLine) -> None:
+        async def lease(pid: int) -> None:
+            await cards.Cards(self._unit, self._files, self._config, pid, self._card_filter).lease_all(
+                log_line
+            )
+
         async with self._changing:
             config, files, node = self._config, self._files, host.read_node()
             self.processors = ()
@@ -166,12 +171,16 @@ class RunningContainer(Running):
             files.write(files.config, compiled.config)
             files.write(files.seccomp, compiled.seccomp)
             files.write(files.hook, compiled.hook)
-            async with staging.staged(files.stage, config, self._mounted):
-                pid = await self._unit.start(config)
+            # An application may look up a name at once. An init system waits for its network by itself.
+            waits = not compiler.boots_a_system(config) and any(map(cards.needs_lease, config.cards.values()))
+            async with staging.staged(files.stage, config, self._mounted) as notes:
+                for note in notes:
+                    log_line(note)
+                pid = await self._unit.start(config, lease if waits else None)
             self._monitor = self._unit.monitor()
             self.pid, self.running_since = pid, time.time()
             self.on_change()
-            for key, card in config.cards.items() if pid else ():
+            for key, card in config.cards.items() if pid and not waits else ():
                 await self.cards.lease(key, card)
             files.write(files.init_pid, f"{pid}\n")
 

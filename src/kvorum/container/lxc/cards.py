@@ -7,17 +7,22 @@ run.
 from __future__ import annotations
 
 import json
+import os
 from typing import Any, NotRequired, TypedDict
 
 from kvorum.container.lxc.compiler import static_addresses
 from kvorum.container.lxc.files import Files
 from kvorum.container.lxc.unit import Unit, run
 from kvorum.core.errors import KvorumError
+from kvorum.core.reconciler import until
+from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import Card, ContainerConfig
 from kvorum.guests.running import LogLine
 from kvorum.network.links import veth
 from kvorum.network.links.filter import CardFilter, Port, changing
 
+LEASE_S = 10.0
+"""How long an application waits for its addresses."""
 _DHCP_SCRIPT = """\
 #!/bin/sh
 case "$1" in
@@ -26,6 +31,7 @@ bound | renew)
     ip -4 -o address show dev "$interface" | grep -qF " $ip/" || ip -4 address flush dev "$interface"
     ip -4 address replace "$ip/${mask:-24}" broadcast + dev "$interface"
     [ -z "$router" ] || ip -4 route replace default via "${router%% *}" dev "$interface" onlink
+    [ ! -w LEASED ] || echo "$interface" >>LEASED
     ;;
 esac
 """
@@ -56,6 +62,11 @@ async def create(card_filter: CardFilter, vmid: int, key: str, card: Card, log_l
     _warn_if(await veth.create(vmid, key, card.nic), key, log_line)
 
 
+def needs_lease(card: Card) -> bool:
+    """Returns whether the node runs a DHCP client for a card."""
+    return card.host_managed and card.ip == "dhcp"
+
+
 def _warn_if(one_way: bool, key: str, log_line: LogLine) -> None:
     if one_way:
         log_line(f"WARN: {key}: the rate only limits what the container receives: the kernel lacks 'police'")
@@ -75,14 +86,39 @@ class Cards:
 
     async def lease(self, key: str, card: Card) -> None:
         """Start a DHCP client if the card is host-managed and asks for one."""
-        if not (card.host_managed and card.ip == "dhcp"):
+        if not needs_lease(card):
             return
         files, config = self._files, self._config
-        files.write(files.dhcp_script, _DHCP_SCRIPT, 0o755)
+        files.write(files.dhcp_script, _DHCP_SCRIPT.replace("LEASED", str(files.leased)), 0o755)
         enter = ("/usr/bin/nsenter", "--target", str(self._pid), "--net", *(["--user"] * bool(config.id_map)))
         client = ("udhcpc", "-f", "-A", "5", "-i", card.name, "-x", f"hostname:{config.hostname}")
         command = (*enter, "busybox", *client, "-s", str(files.dhcp_script))
         await self._unit.start_beside(key, f"DHCP for {key} of {config.label}", command)
+
+    async def lease_all(self, log_line: LogLine) -> None:
+        """Start the DHCP clients, and wait for the addresses of the connected cards, up to ``LEASE_S``."""
+        leased, cards = self._files.leased, self._config.cards
+        wanted = {
+            key: c.name for key, c in cards.items() if needs_lease(c) and c.bridge and not c.nic.link_down
+        }
+
+        def lacking() -> list[str]:
+            names = text_in(leased).split()
+            return [key for key, name in wanted.items() if name not in names]
+
+        self._files.write(leased, "")
+        os.chown(leased, self._config.id_map.outside("u", 0) or 0, -1)
+        try:
+            for key, card in cards.items():
+                await self.lease(key, card)
+            await until(lambda: not lacking(), every_s=0.05, within_s=LEASE_S)
+        except TimeoutError:
+            log_line(
+                f"WARN: {', '.join(lacking())}: no DHCP server has answered within {LEASE_S:g} s, so the "
+                "program starts without an address; the node keeps asking"
+            )
+        finally:
+            leased.unlink(missing_ok=True)
 
     async def change(self, key: str, old: Card | None, new: Card | None, log_line: LogLine) -> bool:
         """Add, change or remove a card. Returns false if that needs the container's next boot."""

@@ -9,7 +9,7 @@ from kvorum.container.lxc import limits, raw_lines
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.limits import Node
 from kvorum.core.guest_errors import GuestConfigError
-from kvorum.guests.container_config import Card, ContainerConfig, Mount
+from kvorum.guests.container_config import Card, ContainerConfig, Mount, RawLine, environment
 from kvorum.guests.container_config.mounts import ROOT
 from kvorum.network.links import veth
 
@@ -23,6 +23,7 @@ _LXCFS_FILES = (
     "sys/devices/system/cpu",
 )
 _FORBIDDEN_CALLS = ("kexec_load", "open_by_handle_at", "init_module", "finit_module", "delete_module")
+_LAST_GID = 2**31 - 1
 
 Lines = Iterator[tuple[str, str]]
 
@@ -46,6 +47,7 @@ def compile_config(
     """
     lines = [
         *_basics(config, files),
+        *(() if boots_a_system(config) else _for_application(config)),
         *_confinement(config, node, files),
         *_limits(config, node, processors),
         *_mounts(config, files),
@@ -98,8 +100,30 @@ def _basics(config: ContainerConfig, files: Files) -> Lines:
         yield "lxc.environment", f"container_ttys={' '.join(terminals)}"
     else:
         yield "lxc.signal.halt", "SIGTERM"
+        yield "lxc.environment", f"PATH={environment.PATH}"
+        yield "lxc.environment", f"HOSTNAME={config.hostname}"
     for name, value in {"TERM": "linux", **config.env}.items():
         yield "lxc.environment", f"{name}={value}"
+
+
+def _for_application(config: ContainerConfig) -> Lines:
+    """Yields what Docker gives to a program, and an init system sets up by itself."""
+    options = "nosuid,nodev,noexec,create=dir,optional"
+    yield "lxc.mount.entry", f"shm dev/shm tmpfs {options},mode=1777,size={config.memory_mib}m 0 0"
+    yield "lxc.mount.entry", f"mqueue dev/mqueue mqueue {options} 0 0"
+    if not any(map(_may_share_network, config.raw)):
+        groups = (each.inside + each.count - 1 for each in config.id_map.ranges if each.kind == "g")
+        yield "lxc.sysctl.net.ipv4.ip_unprivileged_port_start", "0"
+        yield "lxc.sysctl.net.ipv4.ping_group_range", f"0 {min(max(groups, default=_LAST_GID), _LAST_GID)}"
+
+
+def _may_share_network(line: RawLine) -> bool:
+    """Returns whether /proc/sys/net may be the node's with this line, or be missing."""
+    if line.key.startswith("lxc.net."):
+        return line.unquoted == "none"
+    return line.key.startswith(("lxc.namespace.", "lxc.include")) or (
+        line.key == "lxc.mount.auto" and not line.unquoted
+    )
 
 
 def _confinement(config: ContainerConfig, node: Node, files: Files) -> Lines:
@@ -182,10 +206,16 @@ def _seccomp(config: ContainerConfig) -> str:
 
 
 def _hook(files: Files) -> str:
-    """LXC does not reboot a container whose post-stop hook fails. Kvorum does, with the current settings."""
+    """LXC does not reboot a container whose post-stop hook fails. Kvorum does, with the current settings.
+
+    The first process waits while the file ``held`` exists, but not for a daemon that has died.
+    """
     return (
         'case "$1 ${LXC_TARGET-}" in\n'
-        'start-host*) [ -z "${NOTIFY_SOCKET-}" ] || exec systemd-notify --ready ;;\n'
+        "start-host*)\n"
+        f'    [ ! -e {files.held} ] || echo "$LXC_PID" >{files.held}\n'
+        '    [ -z "${NOTIFY_SOCKET-}" ] || systemd-notify --ready || exit\n'
+        f"    n=0; while [ -e {files.held} ] && [ $((n += 1)) -le 600 ]; do sleep 0.1; done ;;\n"
         f'"post-stop reboot") : >{files.reboot}; exit 1 ;;\n'
         "esac\n"
     )

@@ -71,6 +71,16 @@ class Files:
         return self.settings.with_name("reboot")
 
     @property
+    def held(self) -> Path:
+        """The first process does not run while this file exists. The hook writes its pid into it."""
+        return self.settings.with_name("held")
+
+    @property
+    def leased(self) -> Path:
+        """The DHCP script appends the name of each card that gets an address, while the file exists."""
+        return self.settings.with_name("leased")
+
+    @property
     def stage(self) -> Path:
         """The folder in which LXC finds each mount and device under its key, during a boot."""
         return self.settings.with_name("stage")
@@ -101,7 +111,7 @@ class Files:
 
     def remove(self) -> None:
         """Remove the files. Nothing is removed recursively that could have a volume mounted below it."""
-        own = [self.log, self.monitor_pid, self.init_pid, self.reboot, self.settings]
+        own = [self.log, self.monitor_pid, self.init_pid, self.reboot, self.held, self.leased, self.settings]
         if not self.is_foreign():
             shutil.rmtree(self.config.with_name("apparmor"), ignore_errors=True)
             own += [

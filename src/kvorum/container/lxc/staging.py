@@ -16,7 +16,8 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Protocol
 
-from kvorum.container.lxc import compiler, owners
+from kvorum.container.lxc import compiler, first_mount, owners
+from kvorum.container.volumes.mounts import make_mount_point
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
@@ -58,8 +59,13 @@ def device_numbers(config: ContainerConfig) -> dict[str, str]:
 
 
 @contextlib.asynccontextmanager
-async def staged(folder: Path, config: ContainerConfig, volumes: Mapping[str, Volume]) -> AsyncIterator[None]:
-    """Provide each mount and device under its key in ``folder`` during the block. Raises ``GuestError``."""
+async def staged(
+    folder: Path, config: ContainerConfig, volumes: Mapping[str, Volume]
+) -> AsyncIterator[list[str]]:
+    """Provide each mount and device under its key in ``folder`` during the block. Raises ``GuestError``.
+
+    Yields notes for the task's log.
+    """
     stage = _Stage(folder, config)
     try:
         await durable.in_thread(stage.create)
@@ -68,7 +74,7 @@ async def staged(folder: Path, config: ContainerConfig, volumes: Mapping[str, Vo
                 await in_own_thread(lambda: stage.fill(volumes))
         except TimeoutError:
             raise GuestError(f"{stage.current} does not answer within {DEADLINE_S:g} s") from None
-        yield
+        yield stage.notes
     finally:
         stage.abandoned.set()
         await durable.in_thread(clear, folder)
@@ -90,6 +96,7 @@ class _Stage:
         self._config = config
         self._id_map = config.id_map
         self.current = ""
+        self.notes: list[str] = []
         self.abandoned = threading.Event()
 
     def create(self) -> None:
@@ -106,13 +113,29 @@ class _Stage:
             try:
                 _check_target(mount, placed)
                 self._mount(mount, volumes.get(mount.key))
+                if mount.key != ROOT and mount.key in volumes and not mount.read_only:
+                    self._settle(mount, placed)
             except OSError as error:
                 raise GuestError(f"{self.current} can't be mounted: {error.strerror}") from error
             placed[PurePosixPath(mount.path)] = self._folder / mount.key
         check_raw_targets(self._config, placed)
-        check_working_directory(self._config, placed)
+        top, rest = _place_of(check_working_directory(self._config, placed), placed)
+        if top.name in volumes:  # a later volume may hide the image's folder
+            with contextlib.suppress(OSError, GuestError):  # LXC then says that it can't enter the folder
+                make_mount_point(volumes[top.name].path, "/".join(rest))
         for key, device in self._config.devices.items():
             self._make_device(key, device)
+
+    def _settle(self, mount: Mount, placed: Mapping[PurePosixPath, Path]) -> None:
+        with contextlib.ExitStack() as stack:
+            covered, root = None, _on_node(self._id_map, "u", 0, "lxc.idmap")
+            with contextlib.suppress(FileNotFoundError, LinkInPath):
+                covered = open_without_links(*_place_of(PurePosixPath(mount.path), placed))
+                stack.callback(os.close, covered)
+            if first_mount.settle(self._folder / mount.key, covered, root):
+                self.notes.append(
+                    f"{mount.key}: the new volume is empty, and hides the files in {mount.path}"
+                )
 
     def _mount(self, mount: Mount, volume: Volume | None) -> None:
         stores_inside_ids = volume is not None and not volume.shifted
@@ -184,6 +207,12 @@ def open_without_links(start: Path, parts: tuple[str, ...]) -> int:
     return descriptor
 
 
+def _place_of(path: PurePosixPath, placed: Mapping[PurePosixPath, Path]) -> tuple[Path, tuple[str, ...]]:
+    """Returns the node's folder of the mount that has a path of the container, and the names below it."""
+    top = next(each for each in (path, *path.parents) if each in placed)
+    return placed[top], path.relative_to(top).parts
+
+
 def _check_target(mount: Mount, placed: Mapping[PurePosixPath, Path]) -> None:
     """Raise ``GuestError`` if a mount point lies behind a link. LXC would create it where the link leads."""
     try:
@@ -229,23 +258,25 @@ def _link_in(path: PurePosixPath, placed: Mapping[PurePosixPath, Path]) -> PureP
     return None
 
 
-def check_working_directory(config: ContainerConfig, placed: Mapping[PurePosixPath, Path]) -> None:
-    """Raise ``GuestError`` unless ``lxc.init.cwd`` is among the container's own files. This call blocks.
+def check_working_directory(config: ContainerConfig, placed: Mapping[PurePosixPath, Path]) -> PurePosixPath:
+    """Returns where ``lxc.init.cwd`` leads. Raises ``GuestError`` outside the container's own files. Blocks.
 
     An OCI image chooses the path and its links. LXC enters it while it has folders of the node open, to which
     /proc/self/fd leads. ``placed`` has each mount's folder on the node, by its path inside.
     """
+    reached = PurePosixPath("/")
     for folder in (line.unquoted for line in config.raw if line.key == "lxc.init.cwd"):
         try:
-            _follow(folder, placed)
+            reached = _follow(folder, placed)
         except OSError as error:
             raise GuestError(
                 f"lxc.init.cwd: {folder!r} can't be the working directory: {error.strerror}; use another "
                 "image, or ask root to correct the line"
             ) from None
+    return reached
 
 
-def _follow(folder: str, placed: Mapping[PurePosixPath, Path]) -> None:
+def _follow(folder: str, placed: Mapping[PurePosixPath, Path]) -> PurePosixPath:
     """Resolve a path as the container will. Raises ``OSError`` if it passes one of the kernel's folders."""
     reached, names, links = PurePosixPath("/"), folder.split("/"), 0
     while names:
@@ -253,9 +284,9 @@ def _follow(folder: str, placed: Mapping[PurePosixPath, Path]) -> None:
         path = reached.parent if name == ".." else reached / name
         if path.parent.name == "" and path.name in KERNEL_FOLDERS:
             raise OSError(errno.EXDEV, f"it leads through {path}")
-        top = next(each for each in (path, *path.parents) if each in placed)
+        top, rest = _place_of(path, placed)
         try:
-            target = os.readlink(placed[top] / path.relative_to(top))  # noqa: PTH115
+            target = os.readlink(top.joinpath(*rest))  # noqa: PTH115
         except OSError as error:
             if error.errno not in (errno.EINVAL, errno.ENOENT):
                 raise
@@ -265,6 +296,7 @@ def _follow(folder: str, placed: Mapping[PurePosixPath, Path]) -> None:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
         reached = PurePosixPath("/") if target.startswith("/") else reached
         names[:0] = target.split("/")
+    return reached
 
 
 def _node_of(key: str, device: Device) -> os.stat_result:

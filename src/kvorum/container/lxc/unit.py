@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -31,6 +31,8 @@ COMMAND_S = 30.0
 _SHUTDOWN_S = 60
 _TASKS_SHARE = 1 / 3
 """The share of the node's processes and threads that one container may have, as for a user who logs in."""
+_OPEN_FILES = 524_288
+"""systemd's hard limit. An application gets it as its soft limit too, because few images raise that."""
 _END_S = 10.0
 """How long LXC's monitor gets to clean up after the container's processes have ended."""
 _NEEDED = ["lxc.service", "lxcfs.service"]
@@ -68,10 +70,10 @@ class Unit:
         self.payload = Cgroup(self.cgroup.path / compiler.PAYLOAD)
         """Has the container's processes and limits, without LXC's monitor."""
 
-    async def start(self, config: ContainerConfig) -> int:
+    async def start(self, config: ContainerConfig, prepare: Callable[[int], Awaitable[None]] | None) -> int:
         """Start the container, and return the pid of its first process, or 0 if its work is done already.
 
-        Raises ``StartFailed`` with LXC's reason.
+        ``prepare`` gets that pid before the program runs. Raises ``StartFailed`` with LXC's reason.
         """
         files, failure = self._files, ""
         files.write(files.log, "")
@@ -92,8 +94,19 @@ class Unit:
             "After": ("as", [*_NEEDED, "network.target", "remote-fs.target"]),
             "Before": ("as", [HOST_UNIT]),
         }
+        if not compiler.boots_a_system(config):
+            properties = {
+                **properties,
+                **dict.fromkeys(("LimitNOFILE", "LimitNOFILESoft"), ("t", _OPEN_FILES)),
+            }
+        files.held.unlink(missing_ok=True)
+        if prepare:
+            files.write(files.held, "")
         try:
             await self._start(self.name, start_command(files, config), properties)
+            if prepare and (pid := text_in(files.held).strip()):
+                await prepare(int(pid))
+            files.held.unlink(missing_ok=True)
             # The monitor answers only after it has executed the first process.
             if pid := (await run("lxc-info", "--name", str(files.vmid), "--pid", "--no-humanize")).strip():
                 return int(pid)

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""The search path of an application that has none."""
 _SEPARATOR = re.compile(r"\x00|\\0(?=\w+=)", re.ASCII)
 _VARIABLE = re.compile(r"(\w+)=([^\x00-\x08\x0a-\x1f\x7f\x85\u2028\u2029]*)", re.ASCII)
 
