@@ -8,7 +8,7 @@ from __future__ import annotations
 import enum
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from kvorum.core import plain_text
 from kvorum.core.error_codes import CodedWarning, ErrorCode
@@ -83,20 +83,24 @@ def refuse_enabling_errors(edit: Edit, target: Target) -> None:
             ).because(ErrorCode.FIREWALL_STAYS_OFF, file=file.path, line=problem.line)
 
 
-def refuse_breaking(edit: Edit, target: Target, name: str) -> None:
-    """Raise ``Conflict`` if an edit of an alias, an IP set or a group breaks a line that uses it."""
+def broken_by(edit: Edit, target: Target, name: str) -> Iterator[tuple[str, str]]:
+    """Yields the path and the first new error of each file that an edit of a name breaks."""
 
     def causes(file: Target, read: Reader) -> Counter[str]:
         return Counter(each.cause for each in file.resolved(read).problems if each.fatal)
 
     before = stored.reader(edit.store)
     for file in _mentioning(edit, target, name):
-        new = causes(file, edit.text) - causes(file, before)
-        for problem in file.resolved(edit.text).problems if new else ():
-            if problem.cause in new:
-                raise Conflict(
-                    f"{file.path} uses '{name}', and would get an error ({problem.cause}); change that first"
-                ).because(ErrorCode.FIREWALL_NAME_IN_USE, name=name, file=file.path)
+        if new := causes(file, edit.text) - causes(file, before):
+            yield file.path, next(iter(new))
+
+
+def refuse_breaking(edit: Edit, target: Target, name: str) -> None:
+    """Raise ``Conflict`` if an edit of an alias, an IP set or a group breaks a line that uses it."""
+    for path, cause in broken_by(edit, target, name):
+        raise Conflict(f"{path} uses '{name}', and would get an error ({cause}); change that first").because(
+            ErrorCode.FIREWALL_NAME_IN_USE, name=name, file=path
+        )
 
 
 def follow_rename(edit: Edit, target: Target, part: Part, old: str, new: str) -> None:

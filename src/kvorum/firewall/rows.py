@@ -23,10 +23,7 @@ _Row = TypedDict("_Row", {"digest": str, "comment": NotRequired[str], "kvorum-tr
 _RuleExtras = TypedDict("_RuleExtras", {"icmp-type": NotRequired[str], "kvorum-line": NotRequired[str]})
 
 
-class RuleRow(_Row, _RuleExtras):
-    """A rule. One with an error has ``kvorum-trouble``, and its line as written in ``kvorum-line``."""
-
-    pos: int
+class _Rule(_Row, _RuleExtras):
     type: str
     action: str
     enable: int
@@ -39,6 +36,18 @@ class RuleRow(_Row, _RuleExtras):
     sport: NotRequired[str]
     log: NotRequired[str]
     ipversion: NotRequired[int]
+
+
+class RuleRow(_Rule):
+    """A rule. One with an error has ``kvorum-trouble``, and its line as written in ``kvorum-line``."""
+
+    pos: int
+
+
+class SingleRule(_Rule):
+    """A rule as in the list. With the cluster's option 'api-quirks: pve', its ``pos`` is a text."""
+
+    pos: int | str
 
 
 class AliasRow(_Row):

@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall import lockout, stored, trial
 from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.methods import trial as trial_methods
-from kvorum.firewall.model import CLUSTER_FILE
+from kvorum.firewall.model import CLUSTER_FILE, BrokenRule
 from kvorum.interface import Identity
 from kvorum.store import Delete
 
@@ -352,3 +352,50 @@ async def test_a_guests_status_has_the_three_switches(three_nodes: ThreeNodes) -
         "cards": [{"key": "net0", "filter": "off"}, {"key": "net1", "filter": "on"}],
         "outdated-files": ["firewall/200.fw"],
     }
+
+
+async def test_only_the_quirks_ignore_a_new_rules_position_and_return_it_as_text(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call = three_nodes.call
+    for quirks, rules, order, pos in (
+        ("none", f"{DC}/rules", "abc", 1),
+        ("pve", f"{HOST}/rules", "bac", "1"),
+    ):
+        await call("PUT", "/cluster/options", {"api-quirks": quirks})
+        for comment, place in (("a", {}), ("b", {"pos": 1}), ("c", {"kvorum-pos": 2})):
+            await call("POST", rules, {**SSH, "comment": comment, **place})
+        assert [(row["pos"], row["comment"]) for row in await call("GET", rules)] == list(enumerate(order))
+        assert (await call("GET", f"{rules}/1"))["pos"] == pos
+    monkeypatch.setattr(features, "FEATURES", ())
+    with pytest.raises(KvorumError, match=r"'api-quirks' needs Kvorum 0\.5 on all nodes"):
+        await call("PUT", "/cluster/options", {"api-quirks": "pve"})
+    await call("PUT", "/cluster/options", {"delete": "api-quirks"})
+
+
+async def test_rules_that_name_a_removed_set_open_nothing_and_are_reported(three_nodes: ThreeNodes) -> None:
+    await with_guests(three_nodes)
+    call, loader, warnings = three_nodes.call, three_nodes["n1"].service(Loader), list[str]()
+    await call("POST", f"{DC}/ipset", {"name": "some"})
+    for base, rule in ((DC, DROP), (VM, DROP), (CT, SSH)):
+        await call("POST", f"{base}/rules", {**rule, "source": "+some"})
+        await call("PUT", f"{base}/options", {"enable": 1})
+
+    async def blocks_all() -> list[bool | None]:
+        await loader.sync()
+        assert loader.files is not None
+        rules = (loader.files.guests[vmid].rules[0] for vmid in (100, 200))
+        return [rule.blocks if isinstance(rule, BrokenRule) else None for rule in rules]
+
+    assert await blocks_all() == [None, None]
+    await three_nodes.answer(Identity("root@pam"), "DELETE", f"{DC}/ipset/some", {}, warnings=warnings)
+    assert "last good rules" in warnings[0] and "firewall/100.fw and firewall/200.fw" in warnings[1]
+    assert await blocks_all() == [None, None], "the last good cluster.fw has the set"
+    await call("DELETE", f"{DC}/rules/0")
+    assert await blocks_all() == [True, False]
+    listed = str(await call("POST", "/cluster/problems"))
+    assert "100.fw" in listed and "200.fw" in listed and "no IP set 'some'" in listed
+    await call("POST", f"{DC}/ipset", {"name": "some"})
+    assert await blocks_all() == [None, None] and "no IP set" not in str(
+        await call("POST", "/cluster/problems")
+    )

@@ -453,7 +453,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -466,6 +465,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number;
     }>;
   };
   "POST /cluster/firewall/groups/{}": { data: null };
@@ -477,7 +477,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -490,6 +489,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number | string;
     };
   };
   "PUT /cluster/firewall/groups/{}/{}": { data: null };
@@ -555,7 +555,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -568,6 +567,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number;
     }>;
   };
   "POST /cluster/firewall/rules": { data: null };
@@ -579,7 +579,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -592,6 +591,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number | string;
     };
   };
   "PUT /cluster/firewall/rules/{}": { data: null };
@@ -1150,6 +1150,7 @@ export interface Answers {
   "POST /cluster/notifications/targets/{}/test": { data: null };
   "GET /cluster/options": {
     data: {
+      "api-quirks"?: string;
       bwlimit?: string;
       "consent-text"?: string;
       console?: string;
@@ -2600,7 +2601,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -2613,6 +2613,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number;
     }>;
   };
   "POST /nodes/{}/firewall/rules": { data: null };
@@ -2624,7 +2625,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -2637,6 +2637,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number | string;
     };
   };
   "PUT /nodes/{}/firewall/rules/{}": { data: null };
@@ -2781,7 +2782,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -2794,6 +2794,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number;
     }>;
   };
   "POST /nodes/{}/lxc/{}/firewall/rules": { data: null };
@@ -2805,7 +2806,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -2818,6 +2818,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number | string;
     };
   };
   "PUT /nodes/{}/lxc/{}/firewall/rules/{}": { data: null };
@@ -3132,7 +3133,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -3145,6 +3145,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number;
     }>;
   };
   "POST /nodes/{}/qemu/{}/firewall/rules": { data: null };
@@ -3156,7 +3157,6 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "icmp-type"?: string;
       "kvorum-line"?: string;
-      pos: number;
       type: string;
       action: string;
       enable: number;
@@ -3169,6 +3169,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
+      pos: number | string;
     };
   };
   "PUT /nodes/{}/qemu/{}/firewall/rules/{}": { data: null };

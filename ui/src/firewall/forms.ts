@@ -131,7 +131,7 @@ export function ruleParameters(shown: Values, rule: Rule | undefined, count: num
   const { group, place, log, ...fields } = shown;
   const level = log !== "1" ? "" : logs(rule?.log) ? (rule?.log ?? "") : "info";
   const values = { ...fields, action: group ?? fields.action ?? "", log: level };
-  if (rule === undefined) return filled({ ...values, pos: place === "first" ? "0" : String(count) });
+  if (rule === undefined) return filled({ ...values, "kvorum-pos": place === "first" ? "0" : String(count) });
   return withDelete({ ...Object.fromEntries(MATCHES.map((name) => [name, ""])), ...values });
 }
 

@@ -6,9 +6,9 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
-from kvorum.core.plain_text import key_and_value
+from kvorum.core.plain_text import key_and_value, listed
 from kvorum.firewall import edits, rows, stored, values
-from kvorum.firewall.changes import follow_rename, refuse_breaking
+from kvorum.firewall.changes import broken_by, follow_rename, refuse_breaking
 from kvorum.firewall.document import Document, Part
 from kvorum.firewall.methods.places import (
     CLUSTER,
@@ -65,7 +65,9 @@ class NewSet(WithDigest, WithComment, SetPath):
 
 
 class RemovedSet(SetPath):
-    force: Boolean = Field(False, description="Also remove the members.")
+    force: Boolean = Field(
+        False, description="Also remove the members. This is refused while an enabled rule uses the set."
+    )
 
 
 class MemberPath(SetPath):
@@ -177,8 +179,22 @@ async def create_set(call: Call, p: NewSet) -> None:
 
 @at(WITH_NAMES, "DELETE", "/ipset/{name}")
 async def remove_set(call: Call, p: RemovedSet) -> None:
-    """Remove an IP set of {owner}, unless an enabled rule uses it."""
-    await _remove_section(call, Part.IPSET, p.name, force=p.force)
+    """Remove an IP set of {owner}."""
+    if p.force:
+        await _remove_section(call, Part.IPSET, p.name, force=True)
+        return
+    # Terraform changes a set by emptying, removing and creating it. A refusal would leave the set empty.
+    users: list[str] = []
+
+    def note_users(edit: Edit) -> None:
+        users[:] = [path for path, _ in broken_by(edit, call.target, p.name) if path != call.target.path]
+
+    await call.change(lambda file, _: edits.remove_section(file, Part.IPSET, p.name), note_users)
+    if users:
+        call.ctx.warnings.append(
+            f"rules in {listed(users)} still use the IP set '{p.name}', and may block all traffic that "
+            "reaches them; create the set again, or change these rules"
+        )
 
 
 @at(WITH_NAMES, "GET", "/ipset/{name}")

@@ -12,9 +12,10 @@ from kvorum.firewall.macros import MACROS
 from kvorum.firewall.methods.places import CLUSTER, GROUP, GUESTS, HOST, Call, WithComment, WithDigest, at
 from kvorum.firewall.model import LogLevel
 from kvorum.firewall.resolve import Names
-from kvorum.firewall.rows import RuleRow
+from kvorum.firewall.rows import RuleRow, SingleRule
 from kvorum.firewall.rule_lines import FLAGS
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, TextList, method
+from kvorum.store.options import cluster_option
 
 _PLACES = (CLUSTER, GROUP, HOST, *GUESTS)
 _Type = Literal["in", "out", "forward", "group"]
@@ -50,7 +51,15 @@ class RuleFields(WithComment, WithDigest):
 class NewRule(RuleFields):
     type: _Type = Field(description=_TYPE)
     action: str = Field(min_length=2, max_length=20, description=_ACTION)
-    pos: int = Field(0, ge=0, description="The new rule's position. The first rule has 0.")
+    pos: int = Field(
+        0,
+        ge=0,
+        description="The new rule's position. The first rule has 0. With the cluster's option "
+        "'api-quirks: pve', this is ignored.",
+    )
+    exact_pos: int | None = Field(
+        None, alias="kvorum-pos", ge=0, description="Like 'pos', but never ignored."
+    )
 
 
 class Position(Parameters):
@@ -78,6 +87,11 @@ class MacroRow(TypedDict):
     definition: str
 
 
+def _has_quirks(call: Call) -> bool:
+    """Ansible expects a new rule on top, whatever its ``pos``. Terraform reads one rule's ``pos`` as text."""
+    return cluster_option(call.ctx.store, "api-quirks") == "pve"
+
+
 @at(_PLACES, "GET", "/rules")
 async def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
     """List the firewall rules of {owner}."""
@@ -85,17 +99,23 @@ async def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
 
 
 @at(_PLACES, "GET", "/rules/{pos}")
-async def get_rule(call: Call, p: Position) -> RuleRow:
+async def get_rule(call: Call, p: Position) -> SingleRule:
     """Get a firewall rule of {owner}."""
     edits.rule_at(document := call.document, call.group, p.pos)
-    return rows.rules(document, call.group, call.target.names(call.read))[p.pos]
+    row = rows.rules(document, call.group, call.target.names(call.read))[p.pos]
+    return {**row, "pos": str(p.pos) if _has_quirks(call) else p.pos}
 
 
 @at(_PLACES, "POST", "/rules")
 async def create_rule(call: Call, p: NewRule) -> None:
     """Add a firewall rule to {owner}."""
     fields = {"enable": "0", **p.fields()}
-    await call.change(lambda file, names: edits.add_rule(file, call.group, names, fields, p.pos, p.digest))
+    pos = p.exact_pos if p.exact_pos is not None else 0 if _has_quirks(call) else p.pos
+    await call.change(lambda file, names: edits.add_rule(file, call.group, names, fields, pos, p.digest))
+    if p.exact_pos is None and pos != p.pos:
+        call.ctx.warnings.append(
+            "the new rule is on top, because 'api-quirks: pve' ignores 'pos'; use 'kvorum-pos'"
+        )
     if p.enable is None:
         call.ctx.warnings.append("the new rule is disabled; set 'enable' to 1 to put it in force")
 

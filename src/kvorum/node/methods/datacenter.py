@@ -9,6 +9,7 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
+from kvorum.core.features import API_QUIRKS
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import (
     Context,
@@ -25,7 +26,7 @@ from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
 from kvorum.store import edit_file
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, need_feature
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,14 @@ class _Checked:
 
 
 class Options(Parameters):
+    api_quirks: Annotated[str, _Checked("api-quirks")] | None = Field(
+        None,
+        alias="api-quirks",
+        description=(
+            "With 'pve', a new firewall rule's 'pos' is ignored, and a single rule's 'pos' is returned as "
+            "text. Ansible and Terraform rely on that. Default: 'none'."
+        ),
+    )
     bwlimit: Annotated[str, _Checked("bwlimit")] | None = Field(
         None,
         description=(
@@ -175,6 +184,8 @@ async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
+    if p.api_quirks:
+        await need_feature(ctx.store, API_QUIRKS)
     if p.templates:
         check_peers(ctx.store, "A container")
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
