@@ -2,9 +2,12 @@
 
 import sys
 
+from kvorum.core.memo import TextMemo
+
 
 def lines_run(function):
     """Calls a function, and returns how many lines of Python it has run."""
+    TextMemo.clear_all()
     count = 0
 
     def trace(frame, event, argument):

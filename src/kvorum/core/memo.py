@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Hashable
-from typing import Generic, TypeVar
+from typing import Any, ClassVar, Generic, TypeVar
 
 K = TypeVar("K", bound=Hashable)
 I = TypeVar("I")  # noqa: E741  # inputs
@@ -53,3 +53,37 @@ class MemoEach(Generic[K, I, V]):
         """Drop the cached values of all keys that are not in ``keys``."""
         for key in [key for key in self._cached if key not in keys]:
             del self._cached[key]
+
+
+class TextMemo(Generic[V]):
+    """Caches a pure function of texts. Its callers must not modify the results.
+
+    The cache is emptied when it is full. Its size counts in characters, so long texts can't fill the memory.
+    """
+
+    _CHARACTERS, _PER_ENTRY = 256 << 10, 64
+    _all: ClassVar[list[TextMemo[Any]]] = []
+
+    def __init__(self, compute: Callable[..., V]) -> None:
+        self._compute = compute
+        self._cached: dict[tuple[str, ...], V] = {}
+        self._size = 0
+        self._all.append(self)
+
+    @classmethod
+    def clear_all(cls) -> None:
+        """Empty all of these caches, so that a measurement does not depend on earlier calls."""
+        for memo in cls._all:
+            memo._cached, memo._size = {}, 0
+
+    def of(self, *texts: str) -> V:
+        """Returns the function's result for these arguments. Its exceptions propagate."""
+        try:
+            return self._cached[texts]
+        except KeyError:
+            pass
+        if self._size > self._CHARACTERS:
+            self._cached, self._size = {}, 0
+        result = self._cached[texts] = self._compute(*texts)
+        self._size += self._PER_ENTRY + sum(map(len, texts))
+        return result

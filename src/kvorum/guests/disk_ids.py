@@ -77,8 +77,8 @@ def of(ids: Ids | None, volume: str) -> DiskId:
 
 def volumes_of(config: GuestConfig) -> set[str]:
     """Returns the volumes that can have an id: the attached, the unused and the pending disks."""
-    references = volume_references(config)
-    return {str(ref.volume) for ref in references if not (ref.snapshot or ref.is_cd or ref.key == "vmstate")}
+    references = volume_references(config, snapshots=False)
+    return {str(ref.volume) for ref in references if not (ref.is_cd or ref.key == "vmstate")}
 
 
 async def assign(store: Store, file: File, volumes: Collection[str]) -> Ids | None:

@@ -177,7 +177,7 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     by_name = {}
     for name in config.document.sections:
         if name != SECTION and ":" not in name:
-            settings = {key: setting.value for key, setting in config.document.settings(name).items()}
+            settings = config.document.values(name)
             notes = config.document.section_description(name)
             by_name[name] = Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
     return by_name

@@ -51,8 +51,10 @@ def check_protection(config: GuestConfig, options: ConfigChange) -> None:
     if not config.flag("protection"):
         return
     keys = options.delete if options.destroy else options.delete & config.unused.keys()
-    for key in sorted(keys):
-        if volumes_at(config, {key}) and not (key in config.disks and is_cloudinit(config.disks[key])):
+    disks = config.disks
+    drives = {**disks, **config.unused}
+    for key in sorted(drives.keys() & keys):
+        if owned(config.vmid, drives[key]) and not (key in disks and is_cloudinit(disks[key])):
             raise GuestError(
                 f"can't remove {key} of {config.label} - protection mode enabled; run "
                 f"'{config.type.command} set {config.vmid} --protection 0' first"
@@ -85,21 +87,10 @@ def staged(config: C, options: ConfigChange, is_free: Callable[[C, str, str | No
     Such a change is applied at once. Any other change is recorded as pending.
     """
     current = reverted(config, options.revert)
-    pending = current.pending
-    immediate: dict[str, str] = {}
-    deleted: set[str] = set()
-    for key, value in options.changes.items():
-        if is_free(current, key, value):
-            immediate[key] = value
-            pending = pending.revert({key})
-        else:
-            pending = pending.stage({key: value}, ())
-    for key in options.delete:
-        if key not in current.settings or is_free(current, key, None):
-            deleted.add(key)
-            pending = pending.revert({key})
-        else:
-            pending = pending.stage({}, {key}, force=options.destroy)
+    immediate = {key: value for key, value in options.changes.items() if is_free(current, key, value)}
+    deleted = {key for key in options.delete if key not in current.settings or is_free(current, key, None)}
+    pending = current.pending.stage(options.changes, options.delete, force=options.destroy)
+    pending = pending.revert({*immediate, *deleted})
     return with_dropped_as_unused(current, current.with_pending(pending).edit(immediate, frozenset(deleted)))
 
 

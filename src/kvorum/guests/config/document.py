@@ -27,8 +27,8 @@ from urllib.parse import quote, unquote
 
 from kvorum.core import comments, plain_text
 from kvorum.core.guest_errors import GuestConfigError
+from kvorum.core.memo import TextMemo
 
-_LINE = re.compile(r"[^\n]*\n|[^\n]+")
 _CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")
 _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*|machine\.layout")
 _DRIVE = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|cdrom|rootfs|vmstate")
@@ -80,7 +80,7 @@ class Part:
         """The line number (from 1), key and value of each ``key: value`` line. A value may be empty."""
         entries = []
         for number, line in enumerate(self.lines, start=self.first_line + 1):
-            if entry := _entry(line):
+            if line[0] != "#" and (entry := _entry(line)):
                 entries.append((number, *entry))
         return tuple(entries)
 
@@ -103,9 +103,8 @@ class Part:
     @cached_property
     def notes(self) -> str:
         """The text of the comments, percent-decoded."""
-        return "".join(
-            f"{unquote(plain_text.readable(note))}\n" for note in map(_note, self.lines) if note is not None
-        )
+        notes = (_note(line) for line in self.lines if "#" in line)
+        return unquote(plain_text.readable("".join(f"{note}\n" for note in notes if note is not None)))
 
     def unparsed_lines(self) -> Iterator[tuple[int, str]]:
         """Returns the numbers and texts of the lines that are not a setting, a comment or a section title."""
@@ -133,8 +132,8 @@ class Document:
     def parse(cls, text: str, file: str = "") -> Document:
         """Create a document from a file's text. Never raises."""
         mark, rest = plain_text.split_bom(text)
-        line = _CR_LINE if "\r" in rest and "\n" not in rest else _LINE
-        return cls(tuple(line.findall(rest)), file, mark)
+        split = _CR_LINE.findall if "\r" in rest and "\n" not in rest else plain_text.lines
+        return cls(tuple(split(rest)), file, mark)
 
     def render(self) -> str:
         """Returns the file's text."""
@@ -156,18 +155,23 @@ class Document:
 
     def settings(self, section: str = "") -> dict[str, Setting]:
         """Returns the settings of the main part, or of a section, in the file's order."""
-        return {key: setting for part in self._parts_named(section) for key, setting in part.settings.items()}
+        return {key: setting for part in self.parts_named(section) for key, setting in part.settings.items()}
+
+    def values(self, section: str) -> dict[str, str]:
+        """Returns the values of a section's settings, as they are written."""
+        return {key: value for part in self.parts_named(section) for _, key, value in part.entries if value}
 
     def raw_lines(self, section: str = "") -> tuple[RawLine, ...]:
         """Returns the ``lxc.*`` lines of the main part, or of a section, in the file's order."""
-        return tuple(line for part in self._parts_named(section) for line in part.raw_lines)
+        return tuple(line for part in self.parts_named(section) for line in part.raw_lines)
 
     def with_raw_lines_of(self, section: str) -> Document:
         """Move the ``lxc.*`` lines of a section to the end of the main part."""
         moved = [raw.line - 1 for raw in self.raw_lines(section)]
         if not moved:
             return self
-        lines = [line for index, line in enumerate(self.lines) if index not in moved]
+        gone = set(moved)
+        lines = [line for index, line in enumerate(self.lines) if index not in gone]
         for position, index in enumerate(moved, start=_last_text(self.parts[0].lines)):
             self._insert(lines, position, self.lines[index].rstrip("\r\n"))
         return replace(self, lines=tuple(lines))
@@ -179,7 +183,7 @@ class Document:
             return self
         old = {each.line - 1 for each in present}
         rest = replace(self, lines=tuple(line for index, line in enumerate(self.lines) if index not in old))
-        part, lines = rest._parts_named(section)[-1], list(rest.lines)
+        part, lines = rest.parts_named(section)[-1], list(rest.lines)
         for position, each in enumerate(raw, start=part.first_line + _last_text(part.lines)):
             self._insert(lines, position, f"{each.key}: {each.value}".rstrip())
         return replace(self, lines=tuple(lines))
@@ -196,7 +200,7 @@ class Document:
 
     def section_description(self, section: str) -> str:
         """Returns the notes of a section."""
-        return "".join(part.notes for part in self._parts_named(section))
+        return "".join(part.notes for part in self.parts_named(section))
 
     def edit(self, changes: Mapping[str, str], delete: frozenset[str] = frozenset()) -> Document:
         """Set and delete settings of the main part. The key ``description`` changes the guest's notes."""
@@ -205,12 +209,15 @@ class Document:
         if "description" in changes or "description" in delete:
             lines = self._with_notes(lines, changes.get("description", ""), 0)
             delete = delete | {"description"}  # some programs store the notes in a "description:" line
-        lines = [line for line in lines if _key(line) not in delete]
-        for key, value in sorted(changes.items()):
-            if key == "description" or self._set(lines, key, value):
-                continue
-            after = [index for index, line in enumerate(lines) if (_key(line) or "") > key]
-            self._insert(lines, after[0] if after else _last_text(lines), f"{key}: {value}")
+        settings = {key: value for key, value in changes.items() if key != "description"}
+        lines = _updated([line for line in lines if _key(line) not in delete], settings)
+        keys, later = [_key(line) or "" for line in lines], 0
+        for key in sorted(settings.keys() - keys):
+            while later < len(keys) and keys[later] <= key:
+                later += 1
+            position = later if later < len(keys) else _last_text(lines)
+            self._insert(lines, position, _setting(key, settings[key]))
+            keys.insert(position, key)
         return replace(self, lines=(*lines, *rest))
 
     def with_section(self, name: str, settings: Mapping[str, str], description: str = "") -> Document:
@@ -219,9 +226,9 @@ class Document:
         A missing section is added. The order of the sections is ``[PENDING]``, then ``[special:…]``, then the
         snapshots by name.
         """
-        parts = self._parts_named(name)
+        parts = self.parts_named(name)
         if not settings and not description:
-            return self._without(name)
+            return self._without(name) if parts else self
         if not parts:
             return self._with_new_section(name, settings, description)
         if len(parts) > 1:
@@ -229,12 +236,14 @@ class Document:
         lines = list(parts[0].lines)
         if parts[0].notes != description and parts[0].notes != f"{description}\n":
             lines = self._with_notes(lines, description, 1)
-        lines = [line for line in lines if (key := _key(line)) is None or key in settings]
+        lines = _updated([line for line in lines if (key := _key(line)) is None or key in settings], settings)
+        keys = list(map(_key, lines))
         position = max((index + 1 for index, line in enumerate(lines) if _note(line) is not None), default=1)
         for key, value in settings.items():
-            if not self._set(lines, key, value):
-                self._insert(lines, position, f"{key}: {value}")
-            position = 1 + max(index for index, line in enumerate(lines) if _key(line) == key)
+            if key not in keys:
+                self._insert(lines, position, _setting(key, value))
+                keys.insert(position, key)
+            position = 1 + keys.index(key)
         first = parts[0].first_line
         return replace(self, lines=(*self.lines[:first], *lines, *self.lines[first + len(parts[0].lines) :]))
 
@@ -245,7 +254,8 @@ class Document:
             by_name.setdefault(part.name, []).append(part)
         return by_name
 
-    def _parts_named(self, section: str) -> Sequence[Part]:
+    def parts_named(self, section: str) -> Sequence[Part]:
+        """Returns the main part, or the sections with this name."""
         return self._by_name.get(section, ())
 
     def _with_new_section(self, name: str, settings: Mapping[str, str], description: str) -> Document:
@@ -277,19 +287,6 @@ class Document:
             self._insert(rest, position + offset, line)
         return rest
 
-    def _set(self, lines: list[str], key: str, value: str) -> bool:
-        """Update a key's existing line if its value differs. Returns false if the key has no line."""
-        text = _setting(key, value)
-        positions = [index for index, line in enumerate(lines) if _key(line) == key]
-        if not positions:
-            return False
-        entry = _entry(lines[positions[-1]])
-        if entry is None or entry[1] != value:
-            lines[positions[-1]] = text + _line_end(lines[positions[-1]])
-        for index in reversed(positions[:-1]):
-            del lines[index]
-        return True
-
     def _insert(self, lines: list[str], position: int, text: str) -> None:
         """Insert a line, using the same line end as the file.
 
@@ -301,7 +298,21 @@ class Document:
         lines.insert(position, text + end)
 
 
-def _entry(line: str) -> tuple[str, str] | None:
+def _updated(lines: Sequence[str], settings: Mapping[str, str]) -> list[str]:
+    """Returns the lines with new values for the ``settings`` that they have. Each keeps its last line."""
+    result, seen = [], set()
+    for line in reversed(lines):
+        key, value = _entry(line) or ("", "")
+        if key not in settings:
+            result.append(line)
+        elif key not in seen:
+            seen.add(key)
+            text = _setting(key, settings[key])
+            result.append(line if value == settings[key] else text + _line_end(line))
+    return result[::-1]
+
+
+def _read_entry(line: str) -> tuple[str, str] | None:
     """Returns the key and the value of a ``key: value`` line, or ``None`` for any other line."""
     key, colon, value = line.partition(":")
     key = plain_text.stripped(key)
@@ -315,6 +326,9 @@ def _entry(line: str) -> tuple[str, str] | None:
     return key, file + comma + comments.split(key, rest)[0]
 
 
+_entry = TextMemo(_read_entry).of
+
+
 def _key(line: str) -> str | None:
     entry = _entry(line)
     return entry[0] if entry else None
@@ -323,7 +337,7 @@ def _key(line: str) -> str | None:
 def _note(line: str) -> str | None:
     """Returns the text after the ``#`` of a comment line, or ``None`` for any other line."""
     before, sign, text = line.partition("#")
-    return text[: len(text) - len(_line_end(text))] if sign and not plain_text.stripped(before) else None
+    return text.rstrip("\r\n") if sign and not (before and plain_text.stripped(before)) else None
 
 
 def _title(line: str) -> str | None:
@@ -353,7 +367,7 @@ def _rank(section: str) -> tuple[bool, bool, str]:
 
 def _last_text(lines: Sequence[str]) -> int:
     """Returns the index after the last line that is not blank."""
-    return max((index + 1 for index, line in enumerate(lines) if line.strip()), default=0)
+    return next((index for index in range(len(lines), 0, -1) if lines[index - 1].strip()), 0)
 
 
 def _comment(text: str) -> list[str]:

@@ -73,6 +73,8 @@ class GuestConfig(ABC):
 
     def with_document(self, document: Document) -> Self:
         """Returns a new configuration for this guest, with the settings from ``document``."""
+        if document == self.document:
+            return replace(self)
         return self._of(self.vmid, document, self.version)
 
     @property

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from kvorum.core import plain_text, property_string
-from kvorum.core.entry_checks import is_near_miss
+from kvorum.core.entry_checks import SUGGESTIONS, is_near_miss
 from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.document import Document, Part
 from kvorum.guests.config.drives import is_disk_key
@@ -81,6 +81,8 @@ def read(schema: Schema, document: Document, section: str = "") -> Reading:
     faults: list[Fault] = []
     for key, setting in document.settings(section).items():
         try:
+            if not schema.knows(key) and (len(faults) >= SUGGESTIONS or (section and key == "delete")):
+                raise ValueError(f"unknown setting '{key}'")  # the search for similar names is slow
             value = schema.normalize(key, setting.value)
         except ValueError as error:
             faults.append(Fault(key, document.location(setting.line), str(error), schema.is_essential(key)))
@@ -118,10 +120,7 @@ def _fallback_value(schema: Schema, key: str, value: str) -> str:
 
 def _line_faults(schema: Schema, document: Document, section: str) -> Iterator[Fault]:
     """Returns faults for lines that are not settings, and for settings that a later line overrides."""
-    parts = document.parts[1:] if section else document.parts[:1]
-    for part in parts:
-        if part.name != section:
-            continue
+    for part in document.parts_named(section):
         raw = {line.line for line in part.raw_lines} if schema.has_raw_lines else set()
         for number, line in part.unparsed_lines():
             if number in raw:

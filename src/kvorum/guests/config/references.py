@@ -11,7 +11,6 @@ Every operation that loops over a guest's volumes gets them from this module::
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
@@ -87,16 +86,15 @@ class VolumeReference:
         return f"detach it (qm disk unlink {self.vmid} --idlist {self.key})"
 
 
-def volume_references(config: GuestConfig) -> list[VolumeReference]:
+def volume_references(config: GuestConfig, *, snapshots: bool = True) -> list[VolumeReference]:
     """Returns every reference to a volume in a guest's configuration. A volume may occur several times.
 
     Skips any line in a snapshot's section that can't be parsed.
     """
     refs = [*_references(config, config.settings, "")]
-    for section in config.document.sections:
+    for section in config.document.sections if snapshots else (SECTION,):
         if ":" not in section:
-            settings = {key: setting.value for key, setting in config.document.settings(section).items()}
-            refs += _references(config, settings, section)
+            refs += _references(config, config.document.values(section), section)
     return refs
 
 
@@ -161,7 +159,7 @@ def _references(config: GuestConfig, settings: Mapping[str, str], section: str) 
 
 
 def _is_drive(key: str) -> bool:
-    return is_disk_key(key) or re.fullmatch(r"unused\d+", key) is not None
+    return is_disk_key(key) or (key.startswith("unused") and key.removeprefix("unused").isdecimal())
 
 
 def _with_drives(config: C, change: Callable[[str, Disk], Disk]) -> C:

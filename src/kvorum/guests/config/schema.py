@@ -10,9 +10,11 @@ import difflib
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 
 from kvorum.core import comments, ids, plain_text, property_string
 from kvorum.core.guest_types import GuestType
+from kvorum.core.memo import TextMemo
 from kvorum.guests.config import devices, values
 
 Check = Callable[[str], object]
@@ -31,7 +33,7 @@ class Option:
     """The type of the value in the API's schema."""
 
 
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, eq=False)
 class Schema:
     """All settings that a type of guest may have."""
 
@@ -51,32 +53,34 @@ class Schema:
     has_raw_lines: bool = False
     """Whether the file may have ``lxc.*`` lines."""
 
+    @cached_property
+    def _by_key(self) -> Mapping[str, Option]:
+        numbered = {f"{name}{n}": each for name, (limit, each) in self.families.items() for n in range(limit)}
+        return {**numbered, **self.options}
+
+    @cached_property
+    def _normalized(self) -> TextMemo[str]:
+        return TextMemo(self._normalize)
+
     def option(self, key: str) -> Option:
         """Returns the definition of a setting. Raises ``ValueError`` if there is no such setting."""
-        if definition := self.options.get(key):
+        if definition := self._by_key.get(key):
             return definition
         match = re.fullmatch(r"([a-z]+)(\d+)", key)
         if match and (family := self.families.get(match[1])):
-            limit, definition = family
-            number = match[2]
-            if number == str(int(number)) and int(number) < limit:
-                return definition
+            limit = family[0]
             raise ValueError(f"'{key}' is out of range: {match[1]}0 to {match[1]}{limit - 1} are allowed")
         if key != key.lower() and self.knows(key.lower()):
             raise ValueError(f"unknown setting '{key}'; write it in lowercase: '{key.lower()}'")
         names = (*self.options, *(f"{family}0" for family in self.families))
-        similar = ", ".join(difflib.get_close_matches(key, names, 6, 0.5)) or self.examples
+        similar = ", ".join(difflib.get_close_matches(key[:40], names, 6, 0.5)) or self.examples
         raise ValueError(
             f"unknown setting '{key}'; use a setting of {self.type.command}.conf, such as {similar}"
         )
 
     def knows(self, key: str) -> bool:
         """Returns whether there is such a setting."""
-        try:
-            self.option(key)
-        except ValueError:
-            return False
-        return True
+        return key in self._by_key
 
     def is_essential(self, key: str) -> bool:
         """Returns whether an invalid value of this setting prevents a start. The key is case-insensitive."""
@@ -98,6 +102,10 @@ class Schema:
         Returns an empty string if the value is blank or has only separators, such as ``,,``. Raises
         ``ValueError`` like ``check``.
         """
+        is_secret = key in comments.PROSE  # a password must not stay in the cache
+        return self._normalize(key, value) if is_secret else self._normalized.of(key, value)
+
+    def _normalize(self, key: str, value: str) -> str:
         if key != "description":
             value = plain_text.stripped(value)
         normalizer = self.option(key).normalize
@@ -110,7 +118,7 @@ class Schema:
     def shown(self, key: str, value: str) -> str | float:
         """Returns a value as the API shows it: numbers and booleans become numbers, the rest stays text."""
         try:
-            return self.option(key).show(value)
+            return self.option(key).show(value) if self.knows(key) else value
         except ValueError:
             return value
 

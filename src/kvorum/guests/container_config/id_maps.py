@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import bisect
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 _IDS = 2**32 - 1
 """The number of valid ids. The next value, -1 as an unsigned number, means "no id"."""
+_FORMS = {
+    separator: re.compile(between.join(("([ug])", *["([0-9]{1,10})"] * 3)))
+    for separator, between in ((" ", r"\s+"), (":", ":"))
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,10 +30,8 @@ class IdRange:
 
         Raises ``ValueError``.
         """
-        between = r"\s+" if separator == " " else separator
-        match = re.fullmatch(between.join(("([ug])", *["([0-9]{1,10})"] * 3)), text)
-        if match:
-            inside, outside, count = map(int, match.groups()[1:])
+        if match := _FORMS[separator].fullmatch(text):
+            inside, outside, count = int(match[2]), int(match[3]), int(match[4])
             if count and max(inside, outside) + count <= _IDS:
                 return cls(match[1], inside, outside, count)
         form = separator.join(("u", "INSIDE", "OUTSIDE", "COUNT"))
@@ -38,12 +40,32 @@ class IdRange:
     def __str__(self) -> str:
         return f"{self.kind} {self.inside} {self.outside} {self.count}"
 
-    def check_apart(self, others: Iterable[IdRange]) -> None:
-        """Raise ``ValueError`` if another range has one of these ids. The kernel refuses such a map."""
-        for other in others:
-            sides = ((self.inside, other.inside), (self.outside, other.outside))
-            if other.kind == self.kind and any(a < b + other.count and b < a + self.count for a, b in sides):
-                raise ValueError(f"the ids of '{self}' overlap with those of '{other}'")
+
+class DistinctRanges:
+    """Collects the ranges of a map. The kernel refuses a map in which two ranges share an id."""
+
+    def __init__(self) -> None:
+        self.ranges: list[IdRange] = []
+        self._sides: dict[str, tuple[_Side, _Side]] = {kind: ([], []) for kind in "ug"}
+
+    def add(self, added: IdRange) -> None:
+        """Add a range. Raises ``ValueError`` if it overlaps with another."""
+        inner, outer = self._sides[added.kind]
+        at_inner, at_outer = _place(inner, added.inside, added), _place(outer, added.outside, added)
+        inner.insert(at_inner, (added.inside, added))
+        outer.insert(at_outer, (added.outside, added))
+        self.ranges.append(added)
+
+
+_Side = list[tuple[int, IdRange]]
+"""Ranges with their first ids inside or outside the container, sorted by these."""
+
+
+def _place(side: _Side, first: int, added: IdRange) -> int:
+    at = bisect.bisect_left(side, (first + added.count,))
+    if at and side[at - 1][0] + (other := side[at - 1][1]).count > first:
+        raise ValueError(f"the ids of '{added}' overlap with those of '{other}'")
+    return at
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +77,13 @@ class IdMap:
     def __bool__(self) -> bool:
         return bool(self.ranges)
 
-    def with_range(self, added: IdRange) -> IdMap:
-        """Returns a copy with one more range. Raises ``ValueError`` if it overlaps with another."""
-        added.check_apart(self.ranges)
-        return IdMap((*self.ranges, added))
+    @classmethod
+    def parse(cls, text: str) -> IdMap:
+        """Parse ``u:0:1000:1;g:0:1000:1``. Raises ``ValueError``, also if two ranges overlap."""
+        distinct = DistinctRanges()
+        for word in filter(None, text.split(";")):
+            distinct.add(IdRange.parse(word, ":"))
+        return cls(tuple(distinct.ranges))
 
     def outside(self, kind: str, inside: int) -> int | None:
         """Returns the id that a user (``u``) or group (``g``) has outside; ``None`` if it is not mapped."""

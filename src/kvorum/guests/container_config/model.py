@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from typing import Self, TypeVar
@@ -17,7 +18,7 @@ from kvorum.guests.config.reading import Fault
 from kvorum.guests.container_config import environment, options
 from kvorum.guests.container_config.cards import Card
 from kvorum.guests.container_config.host_access import Device, Features
-from kvorum.guests.container_config.id_maps import DEFAULT_ID_MAP, IdMap, IdRange
+from kvorum.guests.container_config.id_maps import DEFAULT_ID_MAP, DistinctRanges, IdMap, IdRange
 from kvorum.guests.container_config.mounts import KERNEL_FOLDERS, ROOT, Mount
 
 T = TypeVar("T")
@@ -212,28 +213,29 @@ class ContainerConfig(GuestConfig):
             ("volume", volumes),
             ("name", {key: card.name for key, card in self.cards.items()}),
         ):
-            for key in sorted(found.keys() & keys, reverse=True):
-                if others := [other for other in found if other != key and found[other] == found[key]]:
-                    raise ParameterError(
-                        {key: f"{others[0]} has the {what} '{found[key]}' too; choose another"}
-                    )
+            counts = Counter(found.values())
+            if key := max((key for key in found.keys() & keys if counts[found[key]] > 1), default=""):
+                other = next(other for other in found if other != key and found[other] == found[key])
+                raise ParameterError({key: f"{other} has the {what} '{found[key]}' too; choose another"})
 
     def _raw_id_map(self) -> tuple[IdMap, list[Fault]]:
         """Returns the valid ranges of the ``lxc.idmap`` lines, and a fault for each invalid one."""
-        id_map, faults = IdMap(), []
+        distinct, faults = DistinctRanges(), []
         for line in self.raw:
-            if line.key == "lxc.idmap":
-                try:  # as in LXC, an empty value takes back the lines before it
-                    id_map = id_map.with_range(IdRange.parse(line.unquoted, " ")) if line.value else IdMap()
+            if line.key == "lxc.idmap" and not line.value:  # as in LXC, this takes back the lines before it
+                distinct = DistinctRanges()
+            elif line.key == "lxc.idmap":
+                try:
+                    distinct.add(IdRange.parse(line.unquoted, " "))
                 except ValueError as error:
                     location = self.document.location(line.line)
                     faults.append(Fault("", location, f"lxc.idmap: {error}", essential=True))
-        return id_map, faults
+        return IdMap(tuple(distinct.ranges)), faults
 
     def _idle_options(self) -> Iterator[Fault]:
         for key, mount in self.mounts.items():
             for name in mount.without_effect:
-                location = self.document.location(self.document.settings()[key].line)
+                location = self.document.location(self.document.parts[0].settings[key].line)
                 yield Fault(key, location, f"{name}=1 in {key} is not supported")
 
     def _family(self, family: str, parse: Callable[[str], T]) -> dict[str, T]:

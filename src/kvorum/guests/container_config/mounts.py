@@ -11,7 +11,7 @@ from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
 from kvorum.guests.config.values import check_known_keys
-from kvorum.guests.container_config.id_maps import IdMap, IdRange
+from kvorum.guests.container_config.id_maps import IdMap
 
 ROOT = "rootfs"
 KERNEL_FOLDERS = ("dev", "proc", "sys")
@@ -134,11 +134,7 @@ class Mount:
         return IdMap()
 
     def _parsed_id_map(self) -> IdMap:
-        id_map = IdMap()
-        if not self.passthrough:
-            for word in filter(None, self.disk.options.get("idmap", "").split(";")):
-                id_map = id_map.with_range(IdRange.parse(word, ":"))
-        return id_map
+        return IdMap() if self.passthrough else IdMap.parse(self.disk.options.get("idmap", ""))
 
 
 def check_path(path: str) -> None:

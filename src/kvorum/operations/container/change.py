@@ -19,12 +19,11 @@ from kvorum.guests.config.changes import (
     ConfigChange,
     applied_to_stopped,
     check_protection,
-    is_pending,
     promoted,
     staged,
     volumes_at,
 )
-from kvorum.guests.config.drives import parse_drives
+from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.running import LogLine
@@ -99,11 +98,11 @@ class ContainerChanges:
                 warnings.append(text.removeprefix("WARN: "))
 
         # Deletions come first, because a new card may take the name of a deleted one.
-        for key in sorted(keys, key=lambda key: (key in config.pending.changes, key)):
-            if not is_pending(config, key):
-                continue
+        pending = config.pending
+        waiting = {*pending.changes, *pending.delete}.intersection(keys)
+        for key in sorted(waiting, key=lambda key: (key in pending.changes, key)):
             try:
-                is_applied = await runner.change(config.vmid, key, config.pending.changes.get(key), log_line)
+                is_applied = await runner.change(config.vmid, key, pending.changes.get(key), log_line)
             except KvorumError as error:
                 reason = str(error).removeprefix(f"{key}: ")  # the answer names the key itself
                 errors[key] = f"{reason}; the change is pending and takes effect at the next start"
@@ -119,8 +118,8 @@ class ContainerChanges:
 
 
 def _is_free(config: ContainerConfig, key: str, value: str | None) -> bool:
-    if value and key in config.mounts:
-        old, new = config.mounts[key].disk, Disk.parse(value)
+    if value and is_disk_key(key) and key in config.settings:
+        old, new = Disk.parse(config.settings[key]), Disk.parse(value)
         changed = {name for name, _ in old.options.items() ^ new.options.items()}
         return old.file == new.file and changed <= _FREE_MOUNT_OPTIONS
     return key in _FREE or key.startswith("unused") or config.settings.get(key) == value

@@ -12,6 +12,7 @@ Each function raises ``PermissionDenied``.
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
@@ -133,7 +134,7 @@ def _check_cards_and_volumes(ctx: Context, new: Mapping[str, str], config: Guest
         key: value for key, value in new.items() if sort_key(key)[0] == "net" and Card.parse(value).bridge
     }
     check_cards(ctx, cards, present, lambda text: Card.parse(text).nic)
-    own = own_volumes(config) if config is not None else []
+    own = functools.cache(lambda: frozenset(own_volumes(config) if config is not None else ()))
     for key, value in sorted(new.items()):
         if not _is_volume(key) or value == present.get(key) or (volume := Disk.parse(value).volume) is None:
             continue
@@ -142,7 +143,7 @@ def _check_cards_and_volumes(ctx: Context, new: Mapping[str, str], config: Guest
             continue
         if content(volume) != "images":
             raise ParameterError({key: f"'{volume}' is not a volume for a container; write STORAGE:GIB"})
-        if volume not in own and not ctx.identity.is_root:
+        if not ctx.identity.is_root and volume not in own():
             raise PermissionDenied(
                 f"{key}: only root can attach '{volume}', because it is not this container's own volume; "
                 "write STORAGE:GIB for a new one"

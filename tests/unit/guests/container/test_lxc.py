@@ -160,9 +160,8 @@ def test_a_range_shows_its_owners_and_leaves_the_others(
     inside: int, disk: int, count: int, is_volume: bool
 ) -> None:
     container = IdMap((IdRange("u", 0, 100, 8), IdRange("u", 8, 50, 1), IdRange("u", 9, 109, 11)))
-    result = IdMap()
-    for word in mapped(f",idmap=u:{inside}:{disk}:{count}", container, is_volume=is_volume).split():
-        result = result.with_range(IdRange.parse(word, ":"))  # refuses an overlap, as the kernel does
+    words = mapped(f",idmap=u:{inside}:{disk}:{count}", container, is_volume=is_volume).split()
+    result = IdMap.parse(";".join(words))  # refuses an overlap, as the kernel does
     for user in range(20):
         on_node = container.outside("u", user)
         stored = user if is_volume else on_node

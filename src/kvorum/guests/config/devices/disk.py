@@ -12,6 +12,7 @@ from urllib.parse import unquote
 
 from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
+from kvorum.core.memo import TextMemo
 
 BUSES = {"ide": 4, "sata": 6, "scsi": 31, "virtio": 16}
 STATE_DISKS = ("efidisk0", "tpmstate0")
@@ -120,6 +121,10 @@ class Disk:
         The options are validated separately, by ``check``. This way, callers can find a drive's volume even
         if an option is invalid.
         """
+        return _DISKS.of(text)
+
+    @classmethod
+    def _parse(cls, text: str) -> Disk:
         file, options = "", {}
         for key, value in property_string.parts(text):
             if not file and key in ("", "file", "volume"):
@@ -142,7 +147,7 @@ class Disk:
         for key, value in self.options.items():
             if not value:
                 raise ValueError(f"'{key}' in '{self}' needs the form key=value")
-            if key not in _DISK_KEYS | _ONLY_STATE:
+            if key not in _DISK_KEYS and key not in _ONLY_STATE:
                 raise ValueError(
                     f"'{key}' is not an option of a disk; known: {', '.join(sorted(_DISK_KEYS))}"
                 )
@@ -168,7 +173,7 @@ class Disk:
     @property
     def volume(self) -> VolumeId | None:
         """The id of the drive's volume, or ``None`` if the drive is a path or is empty."""
-        return None if self.file.startswith("/") or ":" not in self.file else VolumeId.parse(self.file)
+        return None if self.file.startswith("/") or ":" not in self.file else _VOLUMES.of(self.file)
 
     @property
     def new_size_gib(self) -> float | None:
@@ -200,6 +205,10 @@ class Disk:
         """Returns a copy of the drive with this volume and size. Drops ``format`` and ``import-from``."""
         options = {k: v for k, v in self.options.items() if k not in ("size", "format", "import-from")}
         return Disk(str(volume), {**options, "size": render_size(size_bytes)})
+
+
+# Each snapshot repeats the guest's drives, and each change reads them many times.
+_DISKS, _VOLUMES = TextMemo(Disk._parse), TextMemo(VolumeId.parse)
 
 
 def _check_identity_and_queues(key: str, value: str) -> None:
