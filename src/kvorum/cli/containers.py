@@ -1,6 +1,7 @@
 """``pct exec``, ``pct enter`` and ``pct console``. Each replaces this process with one of LXC's programs.
 
 So input, output, signals and the exit code pass unchanged, and a session outlives pvedaemon.
+``pct logs`` is here too, and asks the API.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ import fcntl
 import os
 import re
 import signal
+import sys
 import termios
+import time
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -20,6 +23,7 @@ from kvorum.cli.main import local_node
 from kvorum.core import lxc_commands
 from kvorum.core.paths import node_paths
 
+_FOLLOW_S = 0.5
 _SWITCH_VALUES = ("0", "1", "on", "off", "yes", "no")
 
 
@@ -62,11 +66,33 @@ def console(vmid: str, escape: str = "^a") -> NoReturn:
     _become(lxc_commands.console(number, str(_get(number, "config").get("cmode", "tty")), escape.lower()))
 
 
-def _running(vmid: str) -> int:
-    """Returns the id of a container that runs here and is not paused. Raises ``CommandFailure``."""
+def logs(vmid: str, follow: str = "0", lines: str = "") -> str:
+    """Print a container's output. Raises ``CommandFailure``."""
+    client = Client(node_paths().daemon_socket)
+    path = f"/kvorum/nodes/{quote(local_node())}/lxc/{_number(vmid)}/log"
+    parameters, last = {"lines": lines} if lines else {}, "\n"
+    while isinstance(answer := client.call("GET", path, parameters), dict):
+        if answer["gap"]:
+            print("WARN: some output is missing here, because it came too fast", file=sys.stderr)
+        print(answer["text"], end="", flush=True)
+        parameters, last = {"cursor": answer["cursor"]}, answer["text"][-1:] or last
+        if follow != "1" or not answer["running"]:
+            break
+        time.sleep(_FOLLOW_S)
+    if last != "\n":
+        print()
+    return ""
+
+
+def _number(vmid: str) -> int:
     if not (vmid.isascii() and vmid.isdigit()):
         raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")
-    number = int(vmid)
+    return int(vmid)
+
+
+def _running(vmid: str) -> int:
+    """Returns the id of a container that runs here and is not paused. Raises ``CommandFailure``."""
+    number = _number(vmid)
     if os.geteuid() != 0:
         raise CommandFailure("only root can enter a container; run the command with sudo")
     try:

@@ -58,6 +58,20 @@ LOCAL: tuple[LocalCommand, ...] = (
         },
     ),
     LocalCommand(
+        "pct logs",
+        "Show the end of a container's output, also after it has ended.",
+        "kvorum.cli.containers:logs",
+        ("vmid",),
+        {
+            "vmid": _CONTAINER,
+            "follow": {"type": "boolean", "description": "Keep showing new output until the container ends."},
+            "lines": {
+                "type": "integer",
+                "description": "Begin with so many lines from the end. Default: all.",
+            },
+        },
+    ),
+    LocalCommand(
         "pve-firewall localnet",
         "Show the networks and addresses that this node's firewall lets through by itself.",
         "kvorum.cli.firewall:localnet",

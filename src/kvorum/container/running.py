@@ -171,6 +171,8 @@ class RunningContainer(Running):
             files.write(files.config, compiled.config)
             files.write(files.seccomp, compiled.seccomp)
             files.write(files.hook, compiled.hook)
+            if files.console_log:
+                files.console_log.parent.mkdir(0o700, exist_ok=True)
             # An application may look up a name at once. An init system waits for its network by itself.
             waits = not compiler.boots_a_system(config) and any(map(cards.needs_lease, config.cards.values()))
             async with staging.staged(files.stage, config, self._mounted) as notes:

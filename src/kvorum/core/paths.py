@@ -94,6 +94,11 @@ class Paths(NamedTuple):
         return self.guests_run.with_name("kvorum-volumes")
 
     @property
+    def container_logs(self) -> Path:
+        """What containers have written to their consoles (root, 0700)."""
+        return self.guests_run.with_name("kvorum-logs")
+
+    @property
     def audit_log(self) -> Path:
         """The log of changes and who made them, with one JSON object per line (root, 0640)."""
         return self.log / "audit.log"

@@ -7,11 +7,13 @@ import logging
 import os
 import time
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
 import msgspec
 
+from kvorum.container.console_log import ConsoleLogs
 from kvorum.container.lxc import files as lxc_files
 from kvorum.container.lxc import host, limits, raw_lines
 from kvorum.container.lxc.files import Files
@@ -44,13 +46,19 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
     """A container is running from the moment its volumes are mounted until they are released."""
 
     def __init__(
-        self, manager: GuestManager, volumes: ContainerVolumes, systemd: Systemd | None, report: LogLine
+        self,
+        manager: GuestManager,
+        volumes: ContainerVolumes,
+        systemd: Systemd | None,
+        report: LogLine,
+        logs: ConsoleLogs,
     ) -> None:
         """Without ``systemd``, no container can start. ``report`` writes an error to the cluster's log."""
         self._manager = manager
         self._volumes = volumes
         self._systemd = systemd
         self._report = report
+        self.logs = logs
         self._node_cpus = os.cpu_count() or 1
         self._debugged: set[int] = set()
 
@@ -100,7 +108,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
 
     def _container(self, config: ContainerConfig, mounted: Mapping[str, Mounted]) -> RunningContainer:
         assert self._systemd is not None
-        files = Files(config.vmid)
+        files = replace(Files(config.vmid), console_log=self.logs.path(config.vmid))
         unit = Unit(self._systemd, files)
         check_own = partial(self._check_own, config.vmid)
         card_filter = self._manager.starter.card_filter
@@ -223,3 +231,8 @@ async def disk_host(manager: GuestManager, vmid: int) -> DiskHost | None:
     """Returns the QEMU that has a running guest's disks open, if there is one. Raises ``GuestError``."""
     attachment = attachment_of(manager, vmid)
     return manager.vm(vmid) if attachment is None else await attachment.host()
+
+
+def logs_of(manager: GuestManager) -> ConsoleLogs:
+    """Returns the logs of a node's containers."""
+    return cast("ContainerRunner", manager.runner(GuestType.CONTAINER)).logs

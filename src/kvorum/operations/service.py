@@ -10,6 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from kvorum.core import reconciler
 from kvorum.core.background import cancelled_on_exit
 from kvorum.guests.disk_ids import follow_hand_edits
+from kvorum.lifecycle.container_runner import logs_of
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.recalls import Recalls
@@ -58,6 +59,7 @@ async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None
         Ballooning(manager).reconciler,
         manager.starter.host_devices.reconciler(),
         manager.crashes.reconciler,
+        logs_of(manager).reconciler,
     ]
     tasks = map(asyncio.create_task, (UsbWatch(manager).run(), manager.publisher.run()))
     try:

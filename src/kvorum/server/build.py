@@ -38,6 +38,7 @@ from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.votes import set_aside_files
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
+from kvorum.container.console_log import ConsoleLogs
 from kvorum.container.mounted import MountedContainers
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.container.volumes import problems as volume_problems
@@ -386,9 +387,9 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
     vms = add(VmRunner, VmRunner(manager, hibernator.wake, partial(_convert_disks, base.services)))
-    containers = add(
-        ContainerRunner, ContainerRunner(manager, container_volumes, machine.systemd, base.report)
-    )
+    logs = ConsoleLogs(base.store, base.paths.container_logs)
+    containers = ContainerRunner(manager, container_volumes, machine.systemd, base.report, logs)
+    add(ContainerRunner, containers)
     runners: Mapping[GuestType, GuestRunner[Any, Any]] = {GuestType.VM: vms, GuestType.CONTAINER: containers}
     add(EfiDisks, EfiDisks(manager, storages, unfinished))
     add(TpmStates, TpmStates(manager.registry, storages, unfinished))

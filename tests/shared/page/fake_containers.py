@@ -90,6 +90,13 @@ async def devices(request: web.Request) -> web.Response:
     return data(["/dev/dri/renderD128", "/dev/net/tun"])
 
 
+async def log(request: web.Request) -> web.Response:
+    """Gives one more line to each request, and then nothing."""
+    offset = int(request.query.get("cursor", "1-0").partition("-")[2])
+    text = "".join(("starting\n", "set <DB_PASSWORD>\n")[offset : offset + 1])
+    return data({"text": text, "cursor": f"1-{offset + bool(text)}", "gap": 0, "running": 1})
+
+
 def add_routes(app: web.Application, api: str) -> None:
     node = f"{api}/nodes/{{node}}"
     container = f"{node}/lxc/{{vmid}}"
@@ -117,4 +124,5 @@ def add_routes(app: web.Application, api: str) -> None:
         web.get(f"{node}/query-oci-repo-tags", tags),
         web.post(f"{node}/storage/{{storage}}/oci-registry-pull", pull),
         web.get(f"{api}/kvorum/nodes/{{node}}/container-devices", devices),
+        web.get(f"{api}/kvorum/nodes/{{node}}/lxc/{{vmid}}/log", log),
     ])  # fmt: skip

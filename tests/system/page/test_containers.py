@@ -35,10 +35,16 @@ def add(page: Page, item: str) -> None:
     page.get_by_role("menuitem", name=item).click()
 
 
+def test_the_log_grows(page: Page, server: Any) -> None:
+    page.get_by_role("treeitem", name="dns").click()
+    click_tab(page, "Log")
+    expect(page.get_by_role("log", name="Log")).to_have_text("starting set <DB_PASSWORD>")
+
+
 def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> None:
     page.get_by_role("treeitem", name="dns").click()
-    tabs = ["Summary", "Console", "Resources", "Network", "Options", "Snapshots", "Backup", "Replication",
-            "Firewall", "Tasks"]  # fmt: skip
+    tabs = ["Summary", "Console", "Log", "Resources", "Network", "Options", "Snapshots", "Backup",
+            "Replication", "Firewall", "Tasks"]  # fmt: skip
     expect(page.locator(".kv-tabs").get_by_role("tab")).to_have_text(tabs)
     expect(page.get_by_role("region", name="Status")).to_contain_text("192.0.2.130")
     expect(page.get_by_role("region", name="Configuration")).to_contain_text("debian, unprivileged")

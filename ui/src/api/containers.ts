@@ -1,6 +1,6 @@
-/** The requests for container templates and OCI images, and for the devices that a container can get. */
+/** The requests for container templates and OCI images, for a container's devices, and for its log. */
 
-import { useQuery } from "@tanstack/react-query";
+import { useQuery, useQueryClient } from "@tanstack/react-query";
 import type { Row } from "./answers";
 import { call } from "./client";
 import { startTask, useLive } from "./live";
@@ -9,6 +9,8 @@ import { nodePath, storagePath, taskPath } from "./paths";
 export type CatalogueRow = Row<"/nodes/{}/aplinfo">;
 
 const TASK_POLL_MS = 500;
+const LOG_POLL_MS = 1000;
+const LOG_CHARACTERS = 512 * 1024;
 
 /** Returns the templates that a node can download. The node may have to ask its image server. */
 export const useCatalogue = (node: string, enabled = true) =>
@@ -40,4 +42,25 @@ export async function succeeds(node: string, upid: string, isWanted: () => boole
     await new Promise((resolve) => setTimeout(resolve, TASK_POLL_MS));
   }
   return false;
+}
+
+/** Returns the end of a container's output. Each request gets only what is new. */
+export function useConsoleLog({ node, vmid }: { node: string; vmid: number }) {
+  const client = useQueryClient();
+  const queryKey = ["console log", node, vmid];
+  return useQuery({
+    queryKey,
+    queryFn: async () => {
+      const known = client.getQueryData<{ text: string; cursor: string }>(queryKey);
+      const next = await call(
+        "GET",
+        `/kvorum${nodePath(node)}/lxc/${vmid}/log`,
+        known ? { cursor: known.cursor } : {},
+      );
+      const before = known && !next.gap ? known.text : "";
+      return { text: (before + next.text).slice(-LOG_CHARACTERS), cursor: next.cursor };
+    },
+    refetchInterval: LOG_POLL_MS,
+    gcTime: 0,
+  });
 }

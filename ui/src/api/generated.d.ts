@@ -2153,6 +2153,7 @@ export interface Answers {
   };
   "POST /kvorum/nodes/{}/lxc/{}/fsck": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/fstrim": { data: string };
+  "GET /kvorum/nodes/{}/lxc/{}/log": { data: { text: string; cursor: string; gap: 0 | 1; running: 0 | 1 } };
   "POST /kvorum/nodes/{}/lxc/{}/mount": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/pull": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/push": { data: string };

@@ -48,6 +48,7 @@ const RECENT_TASKS = 6;
  */
 const REQUESTED_TASKS = 25;
 const ConsoleTab = laterView(async () => (await import("../console/ConsoleTab")).default);
+const LogTab = laterView(async () => (await import("../container/LogTab")).LogTab);
 const HardwareTab = laterView(async () => (await import("../hardware/HardwareTab")).default);
 const DevicesTab = laterView(async () => (await import("../container/DevicesTab")).DevicesTab);
 const ContainerFacts = laterView(async () => (await import("../container/ContainerFacts")).ContainerFacts);
@@ -111,6 +112,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
       <Summary guest={guest} cluster={cluster} status={liveStatus} config={config} scope={scope} />
     ),
     console: () => <ConsoleTab guest={guest} config={config.data} refused={refusal("VM.PowerMgmt")} />,
+    output: () => <LogTab guest={guest} />,
     hardware: () => <HardwareTab guest={guest} refusal={refusal} />,
     resources: () => <DevicesTab key={tab} tab="resources" guest={guest} refusal={refusal} />,
     network: () => <DevicesTab key={tab} tab="network" guest={guest} refusal={refusal} />,

@@ -97,6 +97,7 @@ export const de: Dictionary = {
     certificates: "Zertifikate",
     updates: "Updates",
     log: "Cluster-Log",
+    output: "Log",
     journal: "Systemlog",
     pools: "Pools",
     mappings: "Mappings",

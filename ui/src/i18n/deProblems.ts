@@ -72,7 +72,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "guest-crashed/signal":
       "{guest} ist abgestürzt: Signal {number} hat den Prozess beendet.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/exit":
-      "{guest} ist abgestürzt: Der Prozess endete mit Status {number}.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
+      "{guest} ist abgestürzt: Der Prozess endete mit Status {number}.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log, die Ausgabe eines Containers in seinem Log.",
     "guest-crashed/reboot-failed":
       "{guest} ist abgestürzt: Der Neustart ist fehlgeschlagen.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-cannot-start":

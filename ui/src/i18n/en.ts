@@ -94,6 +94,7 @@ export const en = {
     tokens: "API tokens",
     certificates: "Certificates",
     log: "Cluster log",
+    output: "Log",
     journal: "System log",
     updates: "Updates",
     pools: "Pools",

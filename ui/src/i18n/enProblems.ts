@@ -94,7 +94,7 @@ export const enProblems = {
     "guest-crashed/signal":
       "{guest} has crashed: signal {number} has ended its process.|Start it. To leave it off, stop it. The cluster log has the details.",
     "guest-crashed/exit":
-      "{guest} has crashed: its process has ended with status {number}.|Start it. To leave it off, stop it. The cluster log has the details.",
+      "{guest} has crashed: its process has ended with status {number}.|Start it. To leave it off, stop it. The cluster log has the details, and a container's tab Log has its output.",
     "guest-crashed/reboot-failed":
       "{guest} has crashed: its reboot has failed.|Start it. To leave it off, stop it. The cluster log has the details.",
     "guest-cannot-start": "{guest} can't start: {reason}.|",

@@ -32,6 +32,7 @@ export const TABS = {
   guest: [
     "summary",
     "console",
+    "output",
     "hardware",
     "resources",
     "network",
@@ -49,6 +50,7 @@ export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TA
 
 /** Returns the tab that a type of guest has in place of `tab`. Links don't know their guest's type. */
 export function tabFor(type: GuestType, tab: Tab<"guest">): Tab<"guest"> {
+  if (type === "qemu" && tab === "output") return "summary";
   if (type === "qemu") return tab === "resources" || tab === "network" ? "hardware" : tab;
   return tab === "hardware" ? "resources" : tab === "cloudinit" ? "summary" : tab;
 }
@@ -125,7 +127,8 @@ export function tabsBeside(route: TabRoute, type: GuestType = "qemu"): TabRoute[
 export function maySee(route: TabRoute, may: May): boolean {
   if (route.view === "datacenter")
     return DATACENTER_NEEDS[route.tab ?? "summary"]?.some((need) => may(...need)) ?? true;
-  if (route.view === "guest") return route.tab !== "console" || may(`/vms/${route.vmid}`, "VM.Console");
+  if (route.view === "guest")
+    return (route.tab !== "console" && route.tab !== "output") || may(`/vms/${route.vmid}`, "VM.Console");
   const privilege = NODE_NEEDS[route.tab ?? "summary"];
   return privilege === undefined || may(`/nodes/${route.node}`, privilege);
 }

@@ -1,6 +1,6 @@
 /** One task: its log as it grows, its progress, and a button to stop it. */
 
-import { useEffect, useRef, useState } from "react";
+import { useState } from "react";
 import { Button } from "@patternfly/react-core";
 import TimesIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { stopTask } from "../api/actions";
@@ -13,11 +13,10 @@ import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
 import { lineTone } from "./model";
 import { StateMark } from "./StateMark";
+import { useFollowEnd } from "./useFollowEnd";
 import { useGivingWay } from "./useGivingWay";
 import { useTaskProgress } from "./useTaskProgress";
 import { useTaskTitle } from "./useTaskTitle";
-
-const NEAR_END_PX = 40;
 
 export function TaskLog({ task }: { task: TaskRow }) {
   const t = useText();
@@ -77,23 +76,4 @@ export function TaskLog({ task }: { task: TaskRow }) {
       </div>
     </section>
   );
-}
-
-/** Scrolls to the end when lines are added, unless the user has scrolled up. */
-function useFollowEnd(count: number) {
-  const box = useRef<HTMLDivElement>(null);
-  const following = useRef(true);
-  useEffect(() => {
-    const element = box.current;
-    if (!element) return;
-    const onScroll = () => {
-      following.current = element.scrollHeight - element.scrollTop - element.clientHeight < NEAR_END_PX;
-    };
-    element.addEventListener("scroll", onScroll, { passive: true });
-    return () => element.removeEventListener("scroll", onScroll);
-  }, []);
-  useEffect(() => {
-    if (following.current) box.current?.scrollTo({ top: box.current.scrollHeight });
-  }, [count]);
-  return box;
 }

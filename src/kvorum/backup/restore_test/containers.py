@@ -9,7 +9,7 @@ from kvorum.container import inside
 from kvorum.container.inside import backups
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container_config import ContainerConfig, program_lines
 from kvorum.interface import Context, TaskLog
 from kvorum.operations.container.creation import Plan
 from kvorum.operations.container.restore import open_backup, usable_storages
@@ -29,7 +29,9 @@ def isolated(config: ContainerConfig, name: str) -> ContainerConfig:
     settings |= {key: config.settings[key] for key, mount in config.mounts.items() if mount.backup}
     if config.features.nesting or not config.unprivileged:  # without privileges, systemd needs nesting
         settings["features"] = "nesting=1"
-    return ContainerConfig.parse(config.vmid, "").edit({**settings, "hostname": name, "unprivileged": "1"})
+    test = ContainerConfig.parse(config.vmid, "").edit({**settings, "hostname": name, "unprivileged": "1"})
+    own, _ = program_lines.split(config.raw, privileged=False)
+    return test.with_document(test.document.with_raw_lines(own))
 
 
 async def planned(ctx: Context, options: RestoreOptions, name: str) -> Plan:

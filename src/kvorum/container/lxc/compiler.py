@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from kvorum.container import console_log
 from kvorum.container.lxc import limits, raw_lines
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.limits import Node
@@ -66,6 +67,12 @@ def boots_a_system(config: ContainerConfig) -> bool:
     return config.entrypoint in ("/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd")
 
 
+def why_no_log(config: ContainerConfig) -> str:
+    """Returns the setting because of which Kvorum keeps no log of the console, or ""."""
+    raw = (line.key for line in config.raw if line.key.startswith("lxc.console."))
+    return next(raw, "") if config.has_console else "console: 0"
+
+
 def static_addresses(card: Card) -> Iterator[tuple[int, str, str]]:
     """Yields the IP version, the address and the gateway ("" for none) of a card's fixed addresses."""
     for version, address, gateway in ((4, card.ip, card.gw), (6, card.ip6, card.gw6)):
@@ -94,6 +101,10 @@ def _basics(config: ContainerConfig, files: Files) -> Lines:
     yield "lxc.tty.max", str(config.ttys)
     if not config.has_console:
         yield "lxc.console.path", "none"
+    if files.console_log and not why_no_log(config):
+        yield "lxc.console.logfile", str(files.console_log)
+        yield "lxc.console.size", str(console_log.FILE_BYTES)
+        yield "lxc.console.rotate", "1"
     if boots_a_system(config):
         # LXC 6.0.4 leaves the first terminal out of this variable, by which systemd starts the logins.
         terminals = (f"pts/{number + config.has_console}" for number in range(config.ttys))

@@ -24,6 +24,8 @@ class Files:
     vmid: int
     lxc_folder: Path = LXC_FOLDER
     run_folder: Path = RUN_FOLDER
+    console_log: Path | None = None
+    """Gets the console's output. It outlives the other files."""
 
     @property
     def config(self) -> Path:

@@ -31,6 +31,18 @@ def settle(volume: Path, covered: int | None, root_uid: int) -> bool:
     return hides_files
 
 
+def remember_owner(volume: Path, covered: int, root_uid: int) -> None:
+    """Give a bare mount point the owner and mode of its volume. This blocks.
+
+    A volume that takes its place gets them back, such as the empty one after a restore without ``backup=1``.
+    """
+    top, folder = volume.stat(), Path(f"/proc/self/fd/{covered}")
+    with contextlib.suppress(OSError):  # it is read-only
+        if top.st_uid != root_uid == folder.stat().st_uid and not _first_names(folder):
+            os.chown(folder, top.st_uid, top.st_gid)
+            folder.chmod(stat.S_IMODE(top.st_mode))
+
+
 def _first_names(folder: Path) -> list[str]:
     with os.scandir(folder) as entries:
         return [entry.name for entry in itertools.islice(entries, 2)]

@@ -114,7 +114,7 @@ class _Stage:
                 _check_target(mount, placed)
                 self._mount(mount, volumes.get(mount.key))
                 if mount.key != ROOT and mount.key in volumes and not mount.read_only:
-                    self._settle(mount, placed)
+                    self._settle(mount, placed, volumes)
             except OSError as error:
                 raise GuestError(f"{self.current} can't be mounted: {error.strerror}") from error
             placed[PurePosixPath(mount.path)] = self._folder / mount.key
@@ -126,12 +126,16 @@ class _Stage:
         for key, device in self._config.devices.items():
             self._make_device(key, device)
 
-    def _settle(self, mount: Mount, placed: Mapping[PurePosixPath, Path]) -> None:
+    def _settle(
+        self, mount: Mount, placed: Mapping[PurePosixPath, Path], volumes: Mapping[str, Volume]
+    ) -> None:
         with contextlib.ExitStack() as stack:
             covered, root = None, _on_node(self._id_map, "u", 0, "lxc.idmap")
+            top, rest = _place_of(PurePosixPath(mount.path), placed)
             with contextlib.suppress(FileNotFoundError, LinkInPath):
-                covered = open_without_links(*_place_of(PurePosixPath(mount.path), placed))
-                stack.callback(os.close, covered)
+                stack.callback(os.close, covered := open_without_links(top, rest))
+                if top.name in volumes:  # the node's folders stay as they are
+                    first_mount.remember_owner(self._folder / mount.key, covered, root)
             if first_mount.settle(self._folder / mount.key, covered, root):
                 self.notes.append(
                     f"{mount.key}: the new volume is empty, and hides the files in {mount.path}"

@@ -40,6 +40,12 @@ _NEEDED = ["lxc.service", "lxcfs.service"]
 
 Properties = Mapping[str, tuple[str, object]]
 """The D-Bus signature and the value of each property of a unit."""
+_APPLICATION: Properties = {
+    "LimitNOFILE": ("t", _OPEN_FILES),
+    "LimitNOFILESoft": ("t", _OPEN_FILES),
+    "IgnoreSIGPIPE": ("b", False),
+}
+"""The first process inherits these. An init system sets them itself."""
 
 
 async def run(*command: str) -> str:
@@ -95,10 +101,7 @@ class Unit:
             "Before": ("as", [HOST_UNIT]),
         }
         if not compiler.boots_a_system(config):
-            properties = {
-                **properties,
-                **dict.fromkeys(("LimitNOFILE", "LimitNOFILESoft"), ("t", _OPEN_FILES)),
-            }
+            properties = {**properties, **_APPLICATION}
         files.held.unlink(missing_ok=True)
         if prepare:
             files.write(files.held, "")
@@ -117,7 +120,7 @@ class Unit:
         if not log.has_started(text):
             raise _failure(config, log.reason(text) or failure or "LXC gives no reason")
         if crash := log.crash(text):
-            raise _failure(config, crash)
+            raise _failure(config, f"{crash}; 'pct logs {config.vmid}' shows its output")
         return 0
 
     async def start_beside(self, name: str, description: str, command: Sequence[str]) -> None:

@@ -9,7 +9,7 @@ import re
 import shlex
 import signal
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, BinaryIO, TypeVar
@@ -28,7 +28,7 @@ MAX_DOCUMENT_BYTES = 1 << 20
 _MAX_DEPTH = 4
 _MEMBER = re.compile(r"|\.|blobs(?:/\w+){0,2}|index\.json|oci-layout|manifest\.json|repositories")
 _ARCHITECTURES = {"386": "i386", "arm": "armhf"}
-_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_MAX_GROUPS = 64
 
 
 class _Descriptor(msgspec.Struct):
@@ -158,11 +158,15 @@ def settings_of(
     What ``config`` has comes first. ``passwd`` and ``group`` are the image's files of these names.
     """
     process = image.process
-    uid, gid, home = _account(process.user or "0", passwd, group)
-    variables, warnings = {"PATH": _PATH}, []
+    uid, gid, groups, home = _account(process.user or "0", passwd, group)
+    if config.id_map and None in (config.id_map.outside("u", uid), config.id_map.outside("g", gid)):
+        raise GuestError(
+            f"the image's user {uid}:{gid} is not among the ids of {config.label}; use another image"
+        )
+    variables, warnings = {"PATH": environment.PATH}, []
     for text in (f"HOME={home}", *(process.env or ())):
         name, _, value = text.partition("=")
-        if re.fullmatch(r"\w+", name, re.ASCII) and _fits_a_line(value) and "\\0" not in value:
+        if environment.is_variable(f"{name}={value}"):
             variables[name] = value
         else:
             warnings.append(f"The image's variable {name[:80]!r} can't be set in 'env'.")
@@ -178,9 +182,16 @@ def settings_of(
     for key, card in config.cards.items():
         if "host-managed" not in card.inside:
             settings[key] = str(replace(card, inside={**card.inside, "host-managed": "1"}))
+    if process.stop_signal and not _signal(process):
+        warnings.append(
+            f"The image's stop signal {process.stop_signal[:80]!r} is unknown, so SIGTERM is used."
+        )
+    if groups and config.id_map:
+        warnings.append(f"The image's user does not get its further groups ({groups}), which LXC can't set.")
     raw = {
         "init.uid": uid,
         "init.gid": gid,
+        "init.groups": groups,
         "init.cwd": working_folder(process),
         "signal.halt": _signal(process),
     }
@@ -191,19 +202,15 @@ def settings_of(
 def working_folder(process: Process) -> str:
     """Raises ``GuestError`` for a name that a line of the configuration can't hold."""
     folder = "/" + (process.working_dir or "").strip().strip("/")
-    if not _fits_a_line(folder) or len(folder) > 1024:
+    if not folder.isprintable() or len(folder) > 1024:
         raise GuestError(f"the image's working directory {folder[:80]!r} can't be used")
     return folder
 
 
-def _fits_a_line(text: str) -> bool:
-    return text.isprintable() and " #" not in text
-
-
 def _entrypoint(process: Process) -> str:
     command = shlex.join([*(process.entrypoint or ()), *(process.cmd or ())])
-    if not command or not _fits_a_line(command):
-        fault = "has a line break or a comment" if command else "is missing"
+    if not command or not command.isprintable():
+        fault = "has a line break or a tab" if command else "is missing"
         raise GuestError(f"the image's command {fault}; name the program to run with --entrypoint")
     return command
 
@@ -211,28 +218,37 @@ def _entrypoint(process: Process) -> str:
 def _signal(process: Process) -> str:
     """Returns the signal that asks the program to end, or "" for the usual one."""
     name = (process.stop_signal or "").upper().removeprefix("SIG")
-    if re.fullmatch(r"[1-9]|[12][0-9]", name):
+    if re.fullmatch(r"[1-9]|[1-5][0-9]|6[0-4]", name):
         return name
-    return (
-        f"SIG{name}"
-        if f"SIG{name}" in signal.Signals.__members__ or re.fullmatch(r"RTMIN\+[0-9]", name)
-        else ""
-    )
+    is_realtime = re.fullmatch(r"(?:RTMIN\+|RTMAX-)(?:[0-9]|1[0-5])", name)
+    if name in ("RTMIN", "RTMAX"):  # LXC wants an offset after these names
+        return str(signal.Signals[f"SIG{name}"].value)
+    return f"SIG{name}" if is_realtime or f"SIG{name}" in signal.Signals.__members__ else ""
 
 
-def _account(user: str, passwd: str, group: str) -> tuple[int, int, str]:
-    """Returns the uid, gid and home folder for ``USER`` or ``USER:GROUP``, each a name or a number."""
+def _account(user: str, passwd: str, group: str) -> tuple[int, int, str, str]:
+    """Returns the uid, the gid, the further groups and the home for ``USER`` or ``USER:GROUP``.
+
+    Each part is a name or a number. With a group, the user has no further ones.
+    """
+
+    def rows(text: str) -> Iterator[list[str]]:
+        return (line.strip().split(":") + [""] * 6 for line in text.splitlines() if ":" in line)
 
     def find(text: str, name: str) -> list[str]:
-        rows = (line.split(":") + [""] * 6 for line in text.splitlines())
-        return next((row for row in rows if name in (row[0], row[2])), [name, "", name, "0", "", ""])
+        column = 2 if name.isdecimal() else 0
+        return next((row for row in rows(text) if row[column] == name), [name, "", name, "0", "", ""])
 
     name, _, group_name = user.partition(":")
     account = find(passwd, "0" if name in ("", "root") else name)
-    ids = (
-        account[2],
-        find(group, "0" if group_name == "root" else group_name)[2] if group_name else account[3],
-    )
-    if not all(re.fullmatch("[0-9]{1,9}", each) for each in ids):
+    uid = account[2]
+    gid = find(group, "0" if group_name == "root" else group_name)[2] if group_name else account[3]
+    if not (_is_id(uid) and _is_id(gid)):
         raise GuestError(f"the image's user {user[:80]!r} is not in its /etc/passwd and /etc/group")
-    return int(ids[0]), int(ids[1]), account[5] or "/"
+    member = (row[2] for row in rows(group) if account[0] in row[3].split(",") and row[2] != gid)
+    groups = [] if group_name or not int(uid) else list(dict.fromkeys(filter(_is_id, member)))
+    return int(uid), int(gid), ",".join(groups[:_MAX_GROUPS]), account[5] or "/"
+
+
+def _is_id(text: str) -> bool:
+    return bool(re.fullmatch("[0-9]{1,10}", text)) and int(text) < 2**31

@@ -15,7 +15,7 @@ MEANINGS: Mapping[str, str] = {
     "description": "Notes about the container.",
     "dev": "A device of the node, such as a GPU or /dev/net/tun. Only for root.",
     "entrypoint": "The command of the container's first process. Default: /sbin/init.",
-    "env": "The environment variables of the container's first process.",
+    "env": "All environment variables of the container's first process.",
     "features": "Further abilities. Docker needs nesting=1. All others are only for root.",
     "hookscript": "A script that runs before and after the container starts or stops. Only for root.",
     "hostname": "The container's host name, which lists show too.",

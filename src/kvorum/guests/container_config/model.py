@@ -15,7 +15,7 @@ from kvorum.guests.config.document import RawLine
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import Fault
-from kvorum.guests.container_config import environment, options
+from kvorum.guests.container_config import environment, options, program_lines
 from kvorum.guests.container_config.cards import Card
 from kvorum.guests.container_config.host_access import Device, Features
 from kvorum.guests.container_config.id_maps import DEFAULT_ID_MAP, DistinctRanges, IdMap, IdRange
@@ -147,6 +147,19 @@ class ContainerConfig(GuestConfig):
     def env(self) -> dict[str, str]:
         """The variables of the first process."""
         return environment.parse(self.text("env"))
+
+    def with_raw_variables_in_env(self) -> Self:
+        """Returns a configuration with the same meaning, in which ``env`` has the variables of raw lines."""
+        if not (lines := program_lines.variables(raw := self.raw)):
+            return self
+        added = environment.parse("\0".join(line.unquoted for line in raw if line in lines))
+        pending = self.pending
+        if "env" in pending.changes or "env" in pending.delete:
+            pending = pending.stage({"env": environment.render(self.applied().env | added)}, ())
+        config = self.with_pending(pending).edit({"env": environment.render(self.env | added)})
+        return config.with_document(
+            config.document.with_raw_lines([each for each in raw if each not in lines])
+        )
 
     @property
     def unprivileged(self) -> bool:

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core import durable
+from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.reconciler import Reconciler
 from kvorum.guests.config import GuestConfig
@@ -205,12 +206,13 @@ class Crashes:
 
     def _problem(self, record: CrashRecord) -> Problem:
         vmid, crash, type = record.vmid, record.crash, self._registry.type_of(record.vmid)
+        output = f" 'pct logs {vmid}' shows its output." if type is GuestType.CONTAINER else ""
         return Problem(
             code="guest-crashed",
             severity=Severity.ERROR,
             object=Object.guest(vmid),
             message=f"{record.label} has crashed: {crash.reason}.",
             remedy=f"Start it with '{type.command} start {vmid}'. To leave it off, run "
-            f"'{type.command} stop {vmid}'. The cluster log has the details.",
+            f"'{type.command} stop {vmid}'. The cluster log has the details.{output}",
             values={"vmid": vmid, "cause": crash.cause, "number": crash.number, "time": record.time},
         )

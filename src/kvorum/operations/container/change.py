@@ -29,6 +29,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.running import LogLine
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.new_volumes import NewVolumes
+from kvorum.operations.container.variables import VariableChange
 from kvorum.operations.volumes.unfinished import Unfinished
 
 log = logging.getLogger(__name__)
@@ -57,7 +58,15 @@ class ContainerChanges:
         self._volumes = volumes
         self._unfinished = unfinished
 
-    async def make(self, vmid: int, change: ConfigChange, *, who: str, digest: str = "") -> list[str]:
+    async def make(
+        self,
+        vmid: int,
+        change: ConfigChange,
+        *,
+        who: str,
+        digest: str = "",
+        variables: VariableChange | None = None,
+    ) -> list[str]:
         """Change a container's settings in the store and, as far as possible, in the running container.
 
         An invalid request raises ``KvorumError`` and changes nothing. If the running container refuses a
@@ -70,7 +79,11 @@ class ContainerChanges:
         )  # fmt: skip
         async with manager.gate.hold(operation):
             self._registry.check_digest(vmid, digest)
-            config, running = self._registry.container_config(vmid), manager.running(vmid) is not None
+            config = stored = self._registry.container_config(vmid)
+            running = manager.running(vmid) is not None
+            if variables:
+                config = stored.with_raw_variables_in_env()
+                change = variables.added_to(change, config)
             _check(config, change, running=running)
             manager.gate.ask_participants(replace(operation, drives=_new_drives(config, change)))
             new = NewVolumes(manager.store, manager.storages, self._volumes, vmid, _altered(config, change))
@@ -83,7 +96,7 @@ class ContainerChanges:
                 change = replace(change, changes={**change.changes, **await new.create(record, log.info)})
                 after = staged(config, change, _is_free) if running else applied_to_stopped(config, change)
                 made = {*record.note.volumes} - {*map(str, dropped)}
-                await self._registry.replace(config, after, who=who, digest=digest, rewritten=made)
+                await self._registry.replace(stored, after, who=who, digest=digest, rewritten=made)
             if running:
                 return await self._apply_live(after, change.changes.keys() | change.delete, who)
         return []

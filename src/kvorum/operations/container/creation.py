@@ -17,17 +17,21 @@ from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.plain_text import listed
 from kvorum.guests import firewall
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.container_config import ROOT, Card, ContainerConfig
+from kvorum.guests.container_config import ROOT, Card, ContainerConfig, environment
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.new_volumes import NewVolumes
+from kvorum.operations.container.variables import refusal_by_peers
 from kvorum.operations.destroy import Removal
+from kvorum.operations.parameters import LONGEST_SETTING
 from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights.containers import check_whole
 from kvorum.operations.volumes.creation import random_mac
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.storage import Storages
@@ -79,6 +83,25 @@ def with_macs(
     return result
 
 
+def check_added(
+    ctx: Context, config: ContainerConfig, added: Mapping[str, str], log: TaskLog
+) -> dict[str, str]:
+    """Check the settings that an image adds like those of a request. Returns them. Raises ``KvorumError``."""
+    for key, value in added.items():
+        if len(value) > max(LONGEST_SETTING, len(config.text(key))):
+            raise GuestError(
+                f"with this image, '{key}' has {len(value)} characters, but at most {LONGEST_SETTING} are "
+                "allowed; use another image"
+            )
+    after = config.edit(added)
+    check_whole(ctx, after.settings, after.raw, config)
+    if not (refusal := refusal_by_peers(ctx.store, added.get("env", ""))):
+        return dict(added)
+    plain = {name: value for name, value in after.env.items() if not environment.is_dotted(name)}
+    log.warn(f"The container does not get {listed(sorted(after.env.keys() - plain.keys()))}. {refusal}")
+    return {**added, "env": environment.render(plain)}
+
+
 class Creation:
     """Creates containers on this node for one caller."""
 
@@ -102,6 +125,8 @@ class Creation:
         )  # fmt: skip
         check_rights(ctx, request)
         check_peers(ctx.store, "A container")
+        if refusal := refusal_by_peers(ctx.store, config.text("env")):
+            raise ParameterError({"env": refusal})
         operation = Operation(kind, vmid, Origin.USER, who=who)
         await self._check_id(plan, operation)
         self._manager.gate.check(operation)
@@ -161,6 +186,7 @@ class Creation:
             if plan.source:
                 log.line(f"extracting archive '{plan.source}'")
             further = await room.guard(self._fill(plan.fill, config, new, log))
+            further = check_added(self._ctx, config, further, log) if further else further
             await self._manager.gate.commit_new_disks(operation, before, config.edit(further))
 
     async def _fill(

@@ -21,6 +21,7 @@ from kvorum.operations.container.restore_plan import plan_of
 from kvorum.operations.rate import RateLimiter, rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
 from kvorum.operations.rights import Request, check_target, kept_for_root
+from kvorum.operations.rights.containers import with_root_lines
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import StorageEntry, Storages, identities
 
@@ -99,6 +100,13 @@ async def work(
             f"{key}: the container keeps this setting, because only root can remove it" for key in kept
         ]
         config = config.edit(kept)
+    if (
+        present is not None
+        and not ctx.identity.is_root
+        and (whole := with_root_lines(config, present)) != config
+    ):
+        warnings.append("the container keeps its raw lines, because only root can remove them")
+        config = whole
     config = config.edit(with_macs(config.settings, mac_prefix(ctx)))
     storages = {mount.volume.storage for mount in config.mounts.values() if mount.volume is not None}
     rate = rate_kib_s(ctx, "restore", options.rate_kib_s, storages)

@@ -3,7 +3,8 @@
 A container shares its node's kernel, so two rules protect the node:
 
 - Only root sets, changes or removes what reaches the node: paths, devices, raw lines, a hookscript, and the
-  features other than ``nesting``. Everybody else may send such a setting only as it is.
+  features other than ``nesting``. Everybody else may send such a setting only as it is. The raw lines
+  of ``program_lines`` reach nothing.
 - The kernel trusts the file system that it mounts. So only root attaches a volume that is not the container's
   own already. ``volumes.py`` has the counterpart, which keeps a container's volume away from VMs.
 
@@ -21,7 +22,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.container_config import Card, ContainerConfig, Features, RawLine
+from kvorum.guests.container_config import Card, ContainerConfig, Features, RawLine, program_lines
 from kvorum.interface import Context
 from kvorum.operations.rights.settings import check_cards
 from kvorum.storage.names import content
@@ -65,8 +66,8 @@ def check_whole(
         )
     for key in sorted({*new, *present}):
         _check_same(ctx, key, (present.get(key, ""), was_privileged), (new.get(key, ""), privileged))
-    before = [(line.key, line.value) for line in (config.raw if isinstance(config, ContainerConfig) else ())]
-    after = [(line.key, line.value) for line in raw]
+    before = _root_lines(config.raw if isinstance(config, ContainerConfig) else (), was_privileged)
+    after = _root_lines(raw, privileged)
     if before != after and not ctx.identity.is_root:
         key, value = min({*before} ^ {*after} or after)
         raise PermissionDenied(f"only root can set or remove '{key}: {value}'; ask root to make this change")
@@ -93,6 +94,24 @@ def only_root_removes(new: Mapping[str, str], config: GuestConfig) -> dict[str, 
         and not _root_part(key, new.get(key, ""), privileged)
         and not (key in new and is_disk_key(key))  # keeping the path would drop the restored volume
     }
+
+
+def with_root_lines(new: ContainerConfig, present: ContainerConfig) -> ContainerConfig:
+    """Returns ``new`` with the raw lines that root has added to the container since. Never raises.
+
+    If ``new`` has a line of root's that the container lacks, it stays, and ``check_whole`` refuses it.
+    """
+    before, after = (_root_lines(each.raw, not each.unprivileged) for each in (present, new))
+    if before == after or not {*after} <= {*before}:
+        return new
+    own = program_lines.split(new.raw, privileged=not new.unprivileged)[0]
+    kept = program_lines.split(present.raw, privileged=not present.unprivileged)[1]
+    own = [line for line in own if (line.key, line.value) not in before]
+    return new.with_document(new.document.with_raw_lines([*own, *kept]))
+
+
+def _root_lines(raw: Sequence[RawLine], privileged: bool) -> list[tuple[str, str]]:
+    return [(line.key, line.value) for line in program_lines.split(raw, privileged=privileged)[1]]
 
 
 def _is_privileged(settings: Mapping[str, str]) -> bool:

@@ -19,6 +19,7 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
+from kvorum.guests.container_config import program_lines
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
@@ -135,13 +136,14 @@ def cloned(
 ) -> tuple[GuestConfig, list[str]]:
     """Like ``clones.cloned``, for a guest of either type. Does no I/O.
 
-    Of a container's ``lxc.*`` lines, the clone keeps only the id map, which its files' owners need.
+    Of a container's ``lxc.*`` lines, the clone keeps only its program's, and the id map for its files.
     """
     if config.type is GuestType.VM:
         return clones.cloned(config, newid, disks, file, name)
     name = name or f"Test-of-{config.name.partition('.')[0]}"[:63].rstrip("-")
     new = plan.clone_of(config, plan.CloneOptions(config.vmid, newid, name=name), file)
-    new = tree.with_raw_lines(new, (line for line in tree.raw_lines(new) if line.key == "lxc.idmap"))
+    own, others = program_lines.split(tree.raw_lines(new), privileged=not new.flag("unprivileged"))
+    new = tree.with_raw_lines(new, (*own, *(line for line in others if line.key == "lxc.idmap")))
     omitted = frozenset(
         key
         for key, value in new.settings.items()

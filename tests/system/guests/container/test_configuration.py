@@ -18,8 +18,10 @@ from guests_world import Lines
 from tenants import Rights, Tenants
 
 from kvorum.access import read_users
+from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.cli.output import guests as output
 from kvorum.container import inside
+from kvorum.container.from_template import FromTemplate
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
@@ -63,7 +65,8 @@ class World(Tenants):
         values = [(key.replace("_", "-"), str(value)) for key, value in parameters.items()]
         path = {"node": "n1", "vmid": str(parameters.get("vmid", CT))}
         decoded = Decoder(method.parameters).decode(path, [pair for pair in values if pair[0] != "vmid"])
-        answer = await method.handler(self.context(), decoded)
+        answer = await method.handler(context := self.context(), decoded)
+        self.warnings = context.warnings
         if isinstance(answer, Work):
             await answer.run(Lines())
             return answer.type
@@ -426,3 +429,49 @@ async def test_setting_what_the_node_lacks_gives_a_warning(world: World, key: st
     await world.set(**{key: value})
     (warning,) = context.warnings
     assert key in warning and "/dev/mistyped" in warning
+
+
+async def test_one_variable_changes_alone_and_env_names_the_lost_ones(world: World) -> None:
+    await world.create(env=r"PATH=/bin\0TZ=A\0discovery.type=one")
+    await asyncio.gather(world.set(set_env="TZ=B, c=d"), world.set(set_env="my-prompt=$ "))
+    await world.set(unset_env="discovery.type")
+    assert world.config.env == {"PATH": "/bin", "TZ": "B, c=d", "my-prompt": "$ "} and not world.warnings
+    for bad in ("TZ", "A=1\nB", r"A=1\0B=2", "A=" + "x" * 8190):
+        with pytest.raises(ParameterError, match="set-env"):
+            await world.set(set_env=bad)
+    with pytest.raises(ParameterError, match="together"):
+        await world.set(set_env="A=1", delete="env")
+    await world.set(env="TZ=C")
+    assert "loses PATH and my-prompt" in world.warnings[0]
+    await world.set(unset_env="TZ")
+    assert "env" not in world.config.settings
+    assert ContainerConfig.parse(CT, r"env: A=1\0b.c=2").env == {"A": r"1\0b.c=2"}  # as 0.4 has read it
+
+
+async def test_raw_variables_count_as_env(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    await world.create(env="TZ=overruled")
+    raw = "lxc.environment.runtime: TZ=A\nlxc.environment.runtime: B=1\nlxc.environment: C=1\n"
+    await world.store.write(FILE, world.config.document.render() + raw)
+    assert (await world.ask(f"GET {ONE}/config"))["env"] == "TZ=A\0B=1"
+    run(world, monkeypatch)
+    await world.set(set_env="TZ=B")
+    await world.set(set_env="C=2")
+    assert any("raw lines overrule C" in each for each in world.warnings)
+    assert world.config.env == {"TZ": "A", "B": "1"} and len(world.config.raw) == 1
+    assert world.config.applied().env == {"TZ": "B", "B": "1", "C": "2"}
+
+
+async def test_an_image_and_single_variables_pass_the_checks_of_env(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.rights = {(path, name) for path in ("/", f"/vms/{CT}", "/storage/local") for name in PRIVILEGES}
+    monkeypatch.setattr(FromTemplate, "fill", fill := AsyncMock())
+    for env, unprivileged, error in (("A=1", 0, "only root"), ("A=" + "x" * 9000, 1, "at most 8192")):
+        fill.return_value = {"env": env}
+        with pytest.raises(KvorumError, match=error):
+            await world.create(unprivileged=unprivileged)
+        assert world.has_nothing
+    fill.return_value = {"lxc.init.cwd": "/app"}
+    await world.create(unprivileged=0)
+    with pytest.raises(PermissionDenied, match="only root"):
+        await world.set(set_env="A=1")

@@ -121,7 +121,7 @@ async def test_a_damaged_image_is_refused(tmp_path: Path, change: tuple[bytes, b
 
 def settings(text: str = "", **process: object) -> tuple[dict[str, str], list[str]]:
     image = oci.Image((), "amd64", oci.Process(**{"cmd": ["/app"], **process}))  # type: ignore[arg-type]
-    return oci.settings_of(image, config_of(text), PASSWD, "audio:x:29:\n")
+    return oci.settings_of(image, config_of(text), PASSWD, "audio:x:29:a,www\nweb:x:34:www\nb:x:5:ww\n")
 
 
 @pytest.mark.parametrize(
@@ -155,11 +155,19 @@ def test_what_no_line_can_hold_is_refused(process: Json) -> None:
 
 
 def test_odd_variables_and_signals_are_left_out_and_the_user_s_program_stays() -> None:
-    odd = ["a.b=1", "KEY=line\nline", "C=x #y", r"D=\0E=1"]
+    odd = ["a b=1", "KEY=line\nline", "=x", r"D=\0E=1"]
     found, warnings = settings("entrypoint: /own\n", env=odd, stop_signal="TERM\nlxc.x: 1", cmd=[])
-    assert len(warnings) == len(odd) and found.keys() == {"arch", "cmode", "env"}
+    assert len(warnings) == len(odd) + 1 and found.keys() == {"arch", "cmode", "env"}
 
 
 def test_other_archives_are_no_images(tmp_path: Path) -> None:
     for name in ("root.tar", "root.tar.gz"):
         assert oci.read_image(make_archive(tmp_path / name, entry("bin/"), entry("oci-layout"))) is None
+
+
+def test_further_groups_need_a_user_without_a_group_and_a_privileged_container() -> None:
+    found = [settings(user=user)[0].get("lxc.init.groups") for user in ("www", "33", "www:34", "root")]
+    assert found == ["29", "29", None, None] and settings(user="www")[1] == []
+    assert "further groups (29)" in settings("unprivileged: 1", user="www")[1][0]
+    with pytest.raises(GuestError, match="user 70000:0 is not among the ids"):
+        settings("unprivileged: 1", user="70000")

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cli.containers import with_dashes, with_root_folders
-from kvorum.container.lxc import compiler, host, limits, log, owners, raw_lines, staging
+from kvorum.container.lxc import compiler, first_mount, host, limits, log, owners, raw_lines, staging
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.usage import Meter
 from kvorum.core.guest_errors import GuestConfigError, GuestError
@@ -298,3 +298,42 @@ containers.execute("100", [])
 def test_exec_finds_the_programs_of_a_container_without_a_merged_usr() -> None:
     assert with_root_folders("/usr/sbin:/usr/bin") == "/usr/sbin:/usr/bin:/sbin:/bin"
     assert with_root_folders("/bin:/opt:/sbin") == "/bin:/opt:/sbin"
+
+
+@pytest.mark.parametrize(
+    ("text", "has_shm", "has_ports"),
+    [
+        ("", False, False),
+        ("entrypoint: /app", True, True),
+        ("entrypoint: /app\nlxc.net.0.type: none", True, False),
+        ("entrypoint: /app\nlxc.namespace.keep: net", True, False),
+    ],
+)
+def test_an_application_gets_shm_and_the_low_ports_of_its_own_network(
+    text: str, has_shm: bool, has_ports: bool
+) -> None:
+    config = compiled(text).config
+    assert ("dev/shm" in config, "lxc.sysctl" in config) == (has_shm, has_ports)
+
+
+@pytest.mark.parametrize(
+    ("names", "mode", "left"),
+    [
+        (["lost+found"], 0o710, []),
+        ([], 0o755, []),
+        (["lost+found", "data"], 0o755, ["data"]),
+        (["lost+found/#12", "data"], 0o755, ["data", "lost+found"]),
+    ],
+)
+def test_only_a_new_volume_takes_after_its_folder(
+    tmp_path: Path, names: list[str], mode: int, left: list[str]
+) -> None:
+    volume = tmp_path / "volume"
+    for name in ("", *names):
+        (volume / name).mkdir(parents=True)
+    volume.chmod(0o755)
+    tmp_path.chmod(0o710)
+    hides_files = first_mount.settle(volume, covered := os.open(tmp_path, os.O_PATH), os.geteuid())
+    os.close(covered)
+    assert (volume.stat().st_mode & 0o777, sorted(each.name for each in volume.iterdir())) == (mode, left)
+    assert hides_files == (mode == 0o710)

@@ -11,6 +11,7 @@ from guests_world import Lines
 from tenants import MINE, Rights, Tenants
 
 from kvorum.access.rights.privileges import PRIVILEGES
+from kvorum.backup.restore_test.containers import isolated
 from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.container_config import ContainerConfig
@@ -18,6 +19,8 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, Identity
 from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.rights import Request, check_rights, kept_for_root
+from kvorum.operations.rights.containers import with_root_lines
+from kvorum.replication.copies.clone import cloned
 
 CT, ROOT, OWN = 500, "root", "local:500/vm-500-disk-0.raw"
 PATH = f"/vms/{CT}"
@@ -213,3 +216,36 @@ async def test_a_rescan_adds_no_volume_to_a_container(world: World) -> None:
     (world.root / "vz/images/500/vm-500-disk-7.raw").write_bytes(bytes(4096))
     await Rescan(world.node.manager, world.node.storages).run([CT], log := Lines(), "root@pam")
     assert "unused0" not in world.settings(CT) and "pct set 500 --mp1 local:500/vm-500-disk-7.raw" in log.text
+
+
+PROGRAM = (
+    "lxc.init.uid: 7\nlxc.init.gid: 8\nlxc.init.groups: 9\nlxc.init.cwd: /app\nlxc.signal.halt: SIGINT\n"
+    "lxc.environment.runtime: A=1\n"
+)
+
+
+def raw_of(config: ContainerConfig) -> str:
+    return "".join(f"{line.key}: {line.value}\n" for line in config.raw)
+
+
+async def test_an_image_s_lines_go_with_the_container_for_everybody(world: World) -> None:
+    assert all(world.allows(request_of(PROGRAM)) for request_of, _ in WAYS.values())
+    assert world.allows(brought(Kind.CLONE, BARE + PROGRAM, source=501))
+    config = parse(f"{BARE}{PROGRAM}lxc.cap.drop: x\n")
+    assert raw_of(isolated(config, "test")) == raw_of(cloned(config, 501, (), "501.conf")[0]) == PROGRAM
+    hooked = f"{BARE}lxc.hook.mount: /a\n"
+    for new, present in (
+        (PROGRAM, ""),
+        (hooked + PROGRAM, hooked),
+        (f"{BARE}lxc.environment.runtime: A", BARE),
+    ):
+        assert world.only_root(brought(Kind.RESTORE, new, present))
+
+
+async def test_a_restore_keeps_the_lines_that_root_has_added_and_brings_back_none(world: World) -> None:
+    present = f"{BARE}lxc.init.uid: 1\nlxc.cap.drop: x\n"
+    kept = with_root_lines(parse(BARE + PROGRAM), parse(present))
+    assert raw_of(kept) == f"{PROGRAM}lxc.cap.drop: x\n"
+    assert world.allows(brought(Kind.RESTORE, kept.document.render(), present))
+    other = with_root_lines(parse(f"{BARE}lxc.cap.keep: y\n"), parse(present))
+    assert world.only_root(brought(Kind.RESTORE, other.document.render(), present))

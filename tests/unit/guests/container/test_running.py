@@ -38,7 +38,7 @@ class Node:
         monkeypatch.setattr(runner, "Files", lambda vmid: self.files)
         monkeypatch.setattr(runner, "Unit", lambda systemd, files: self.unit)
         monkeypatch.setattr(running.RunningContainer, "_boot", self.boot)
-        self.runner = runner.ContainerRunner(manager, self.volumes, Mock(), print)
+        self.runner = runner.ContainerRunner(manager, self.volumes, Mock(), print, runner.logs_of(manager))
         self.files.write(self.files.init_pid, "7")
 
     def found(self) -> RunningContainer:

@@ -16,7 +16,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.container_config import ROOT, ContainerConfig
+from kvorum.guests.container_config import ROOT, ContainerConfig, environment
 from kvorum.guests.container_config.meanings import meaning
 from kvorum.guests.container_config.options import SCHEMA
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -40,8 +40,10 @@ from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.container import restore
 from kvorum.operations.container.change import ContainerChanges
 from kvorum.operations.container.creation import Creation, Plan, with_macs
+from kvorum.operations.container.variables import VariableChange
 from kvorum.operations.destroy import destroy_work
 from kvorum.operations.parameters import (
+    LONGEST_SETTING,
     ContainerPath,
     SettingsChange,
     WithSettings,
@@ -111,6 +113,19 @@ class ContainerConfigBase(SettingsChange, ContainerPath):
 
     unused_refusal: ClassVar[str] = _UNUSED_REFUSAL
 
+    set_env: list[Annotated[str, Field(max_length=LONGEST_SETTING)]] | None = Field(
+        None,
+        alias="set-env",
+        max_length=256,
+        description="Set one variable of 'env', as NAME=VALUE, and keep the others. Repeat it for more.",
+    )
+    unset_env: list[Annotated[str, Field(max_length=256)]] | None = Field(
+        None,
+        alias="unset-env",
+        max_length=256,
+        description="Remove the variable with this name from 'env', and keep the others. Repeat it for more.",
+    )
+
 
 if TYPE_CHECKING:
     CreateParameters = ContainerCreateBase
@@ -119,6 +134,13 @@ else:
     CreateParameters = with_settings(ContainerCreateBase, SCHEMA, meaning)
     ConfigParameters = with_settings(ContainerConfigBase, SCHEMA, meaning)
 _CREATE_OWN, _CONFIG_OWN = own_names(ContainerCreateBase), own_names(ContainerConfigBase)
+
+
+def _settings(p: WithSettings, own: frozenset[str]) -> dict[str, str]:
+    settings = settings_of(p, own, SCHEMA)
+    if "env" in settings:
+        settings["env"] = SCHEMA.normalize("env", environment.typed(getattr(p, "env", "")))
+    return settings
 
 
 class DestroyParameters(ContainerPath):
@@ -141,7 +163,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     storage = p.storage or _DEFAULT_STORAGE
     if re.fullmatch(r"[0-9.]+(,.*)?", size := getattr(p, ROOT) or ""):  # only the size is given
         p = p.model_copy(update={ROOT: f"{storage}:{size}"})
-    given = with_macs(settings_of(p, _CREATE_OWN, SCHEMA), mac_prefix(ctx))
+    given = with_macs(_settings(p, _CREATE_OWN), mac_prefix(ctx))
     password, keys = p.password or "", p.ssh_public_keys or ""
     inside.check_credentials(password, keys)
     if p.restore:
@@ -181,16 +203,24 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     """
     manager = ctx.service(GuestManager)
     config = manager.registry.container_config(p.vmid)
-    settings = with_macs(settings_of(p, _CONFIG_OWN, SCHEMA), mac_prefix(ctx), config.applied().cards)
+    settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), config.applied().cards)
     delete, revert = frozenset(words(p.delete)) | emptied(p, _CONFIG_OWN, SCHEMA), frozenset(words(p.revert))
     if raw := sorted(key for key in delete if key.split(".")[0] == "lxc"):
         raise ParameterError({"delete": f"'{raw[0]}' is a raw line; edit /etc/pve/lxc/{p.vmid}.conf as root"})
-    check_rights(ctx, Request(Kind.CONFIGURE, p.vmid, config, chosen=settings, removed=delete | revert))
+    single = {"env"} if p.set_env or p.unset_env else set()
+    check_rights(
+        ctx, Request(Kind.CONFIGURE, p.vmid, config, chosen=settings, removed=delete | revert | single)
+    )
+    variables = None
+    if "env" in {*settings, *delete, *single}:
+        variables = VariableChange(ctx, p.set_env or (), p.unset_env or ())
     if settings.get("template") == "1":
         manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
     changes = ContainerChanges(manager, ctx.service(ContainerVolumes), ctx.service(Unfinished))
     change = ConfigChange(settings, delete, revert)
-    ctx.warnings.extend(await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or ""))
+    ctx.warnings.extend(
+        await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or "", variables=variables)
+    )
     if any(key.startswith(("mp", "dev")) for key in settings):
         missing = obstacles.missing_files(manager.registry.container_config(p.vmid).applied())
         ctx.warnings.extend(await asyncio.to_thread(lambda: list(missing)))

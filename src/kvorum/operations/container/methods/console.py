@@ -1,11 +1,18 @@
-"""API methods that connect a terminal to a container."""
+"""API methods that connect a terminal to a container, and read its console's log."""
 
 from __future__ import annotations
 
+import asyncio
+
+from pydantic import Field
+
+from kvorum.container import console_log
+from kvorum.container.lxc.compiler import why_no_log
 from kvorum.core import lxc_commands
 from kvorum.core.guest_errors import GuestError
 from kvorum.interface import Context, Privilege, WebSocket, WebSocketHandler, Where, method
 from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import ContainerPath
 from kvorum.tasks.consoles import (
     ConsoleOffer,
@@ -50,3 +57,29 @@ async def terminal(ctx: Context, p: ContainerPath) -> ConsoleOffer:
 async def websocket(ctx: Context, p: ContainerSocketParameters) -> WebSocketHandler:
     """Connect by websocket to a console that ``termproxy`` has opened."""
     return attach_handler(ctx, p, f"/vms/{p.vmid}")
+
+
+class LogParameters(ContainerPath):
+    cursor: str | None = Field(
+        None,
+        pattern=r"^[0-9]{1,20}-[0-9]{1,9}$",
+        description="Get only what follows the answer with this cursor.",
+    )
+    lines: int | None = Field(None, ge=0, le=1_000_000, description="Get only so many lines from the end.")
+
+
+class LogAnswer(console_log.Output):
+    """Plain text from a console. ``cursor`` asks for what follows. ``gap`` says that earlier text is lost."""
+
+    running: bool
+
+
+@method("GET", f"/kvorum{_BASE}/log", permission=_CONSOLE, where=Where.NODE, protected=True)
+async def read_log(ctx: Context, p: LogParameters) -> LogAnswer:
+    """Get the end of what a container has written to its console on this node, also after it has ended."""
+    manager, runner = ctx.service(GuestManager), ctx.service(ContainerRunner)
+    config, running = manager.registry.container_config(p.vmid), manager.running(p.vmid) is not None
+    if setting := why_no_log(config):
+        raise GuestError(f"{config.label} keeps no log because of '{setting}'; remove that, and restart it")
+    output = await asyncio.to_thread(console_log.read, runner.logs.path(p.vmid), p.cursor or "", p.lines)
+    return {**output, "running": running}

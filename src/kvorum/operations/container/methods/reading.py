@@ -50,7 +50,8 @@ async def read(ctx: Context, p: ReadParameters) -> ContainerConfigRow:
     if p.snapshot:
         settings, raw = tree.snapshot(config, p.snapshot).settings, config.document.raw_lines(p.snapshot)
     else:
-        settings, raw = config.settings if p.current else config.applied().settings, config.raw
+        shown = config.with_raw_variables_in_env()
+        settings, raw = shown.settings if p.current else shown.applied().settings, config.raw
     extras = {
         "description": config.document.section_description(p.snapshot or ""),
         "kvorum-trouble": config.fault_summary,
@@ -67,7 +68,7 @@ async def read(ctx: Context, p: ReadParameters) -> ContainerConfigRow:
         commands=(Command("pct pending", "vmid", output="qm_pending"),))  # fmt: skip
 async def read_pending(ctx: Context, p: ContainerPath) -> list[pending.Row]:
     """List a container's settings, each with the value in effect and any pending change."""
-    config = Registry(ctx.store).container_config(p.vmid)
+    config = Registry(ctx.store).container_config(p.vmid).with_raw_variables_in_env()
     notes = {"description": config.document.description} if config.document.description else {}
     return pending.rows(config.schema, {**config.settings, **notes}, config.pending)
 

@@ -1,0 +1,88 @@
+"""Changes single variables of a container, and says what a change of ``env`` does to the others."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from kvorum.core.errors import ParameterError
+from kvorum.core.features import DOTTED_VARIABLES
+from kvorum.core.plain_text import listed, stripped, visible
+from kvorum.guests.config.changes import ConfigChange
+from kvorum.guests.container_config import ContainerConfig, environment
+from kvorum.guests.gate import Kind
+from kvorum.interface import Context
+from kvorum.operations.parameters import LONGEST_SETTING
+from kvorum.operations.rights import Request, check_rights
+from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
+
+
+def refusal_by_peers(store: Store, env: str) -> str:
+    """Returns a sentence if another node could not start a container with this ``env``, or ""."""
+    return (
+        node_versions(store).missing_feature_message(DOTTED_VARIABLES) if environment.is_dotted(env) else ""
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class VariableChange:
+    """One request's ``set-env`` and ``unset-env``. Both are empty if it sets or deletes all of ``env``."""
+
+    ctx: Context
+    given: Sequence[str]
+    removed: Sequence[str]
+
+    def added_to(self, change: ConfigChange, config: ContainerConfig) -> ConfigChange:
+        """Returns the change with the new ``env``, and warns the caller. Raises ``KvorumError``.
+
+        Call this under the guest's gate, so that two requests for different variables both count.
+        """
+        before = config.applied().env
+        if self.given or self.removed:
+            if "env" in {*change.changes, *change.delete, *change.revert}:
+                raise ParameterError({"env": "can't be changed together with 'set-env' or 'unset-env'"})
+            if text := self._edited(before):
+                change = replace(change, changes={**change.changes, "env": text})
+            else:
+                change = replace(change, delete=change.delete | {"env"})
+        text = change.changes.get("env", "")
+        check_rights(self.ctx, Request(Kind.CONFIGURE, config.vmid, config, chosen={"env": text}))
+        if refusal := refusal_by_peers(self.ctx.store, text):
+            raise ParameterError({"env": refusal})
+        after = environment.parse(text)
+        if text and (lost := sorted(before.keys() - after.keys() - {*self.removed})):
+            self.ctx.warnings.append(
+                f"env: {config.label} loses {listed(lost, 50)}; --set-env NAME=VALUE keeps the others"
+            )
+        raw = {
+            line.unquoted.partition("=")[0] for line in config.raw if line.key.startswith("lxc.environment")
+        }
+        if names := sorted(raw & {*after, *self.removed}):
+            self.ctx.warnings.append(f"env: raw lines overrule {listed(names)}; ask root to remove them")
+        if unknown := sorted({*self.removed} - before.keys() - raw):
+            self.ctx.warnings.append(f"unset-env: {config.label} has no {visible(listed(unknown))}")
+        return change
+
+    def _edited(self, before: dict[str, str]) -> str:
+        removed = {*self.removed}
+        after = {name: value for name, value in before.items() if name not in removed}
+        for each in self.given:
+            name, _, value = each.partition("=")
+            if not environment.is_variable(each):
+                reason = "is not one NAME=VALUE on one line; give the option once for each variable"
+                raise ParameterError(
+                    {"set-env": f"the text that begins with '{visible(name[:80])}' {reason}"}
+                )
+            if name in removed:
+                raise ParameterError({"set-env": f"can't set '{name}' and remove it at the same time"})
+            after[name] = value
+        text = environment.render(after)
+        if len(text) > max(LONGEST_SETTING, len(environment.render(before))):
+            raise ParameterError(
+                {"set-env": f"'env' would have {len(text)} characters; at most {LONGEST_SETTING} are allowed"}
+            )
+        if altered := sorted(after.items() - environment.parse(stripped(text)).items()):
+            reason = r"remove the blank at its end, or the '\0' in it"
+            raise ParameterError({"env": f"the file can't hold the value of '{altered[0][0]}'; {reason}"})
+        return text
