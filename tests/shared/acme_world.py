@@ -1,4 +1,4 @@
-"""Runs a CA (Debian's pebble), its name server, and a DNS provider's API, all on loopback.
+"""Runs a CA (Debian 13's pebble), its name server, and a DNS provider's API, all on loopback.
 
 No test may contact a real CA. So each registration names ``Pebble.directory``, and each plugin names
 ``Provider.url``.
@@ -10,10 +10,11 @@ import base64
 import contextlib
 import datetime
 import fcntl
+import http.client
 import json
 import os
-import shutil
 import socket
+import ssl
 import subprocess
 import tempfile
 import threading
@@ -93,7 +94,6 @@ def pebble(
     folder: Path, *, refused_nonces: int = 0, reused_authorizations: int = 0, needs_binding: bool = False
 ) -> Iterator[Pebble]:
     """Run a CA. The numbers are percentages of the valid nonces and of the valid authorizations."""
-    assert shutil.which("pebble"), "pebble is missing; run: sudo make packages"
     port, http_port, dns_port, management = free_ports(4)
     write_server_files(folder, "127.0.0.1", port, http_port, needs_binding=needs_binding)
     environment = {"PEBBLE_VA_NOSLEEP": "1", "PATH": os.environ["PATH"]}
@@ -132,7 +132,10 @@ def write_server_files(folder: Path, address: str, port: int, http_port: int, *,
 
 def commands(answer: str, dns_port: int, management: int) -> list[list[str]]:
     """Returns the commands of the name server, which gives ``answer`` for every name, and of the CA."""
-    usage = subprocess.run(["pebble-challtestsrv", "-h"], capture_output=True, text=True, check=False).stderr
+    folder = _unpacked("pebble", "usr/bin")  # Debian 12's has no renewal information
+    usage = subprocess.run(
+        [folder / "pebble-challtestsrv", "-h"], capture_output=True, text=True, check=False
+    ).stderr
     off = [
         f"-{name}="
         for name in ("http01", "https01", "tlsalpn01", "doh", "defaultIPv6")
@@ -140,8 +143,8 @@ def commands(answer: str, dns_port: int, management: int) -> list[list[str]]:
     ]
     ports = [f"-dns01=127.0.0.1:{dns_port}", f"-management=127.0.0.1:{management}"]
     return [
-        ["pebble-challtestsrv", f"-defaultIPv4={answer}", *ports, *off],
-        ["pebble", "-config=pebble.json", f"-dnsserver=127.0.0.1:{dns_port}"],
+        [f"{folder}/pebble-challtestsrv", f"-defaultIPv4={answer}", *ports, *off],
+        [f"{folder}/pebble", "-config=pebble.json", f"-dnsserver=127.0.0.1:{dns_port}"],
     ]
 
 
@@ -154,6 +157,55 @@ def _wait_for_port(port: int) -> None:
         except OSError:
             assert time.monotonic() < deadline, f"nothing listens on port {port}"
             time.sleep(0.02)
+
+
+@dataclass
+class Front:
+    """A server in front of pebble that can be busy."""
+
+    directory: str = ""
+    busy: dict[str, str] = field(default_factory=dict)
+    """The next request whose path has one of these words gets status 503 with this Retry-After."""
+    orders: list[tuple[str, int]] = field(default_factory=list)
+    """What each order was to replace, and pebble's status."""
+    asked: int = 0
+    """The number of requests for renewal information."""
+
+
+@contextlib.contextmanager
+def front_of(ca: Pebble) -> Iterator[Front]:
+    front, trust = Front(), ssl.create_default_context(cafile=ca.authority)
+
+    class Handler(BaseHTTPRequestHandler):
+        def answer(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if word := next((word for word in front.busy if word in self.path), None):
+                status, headers, data = 503, [("Retry-After", front.busy.pop(word))], b""
+            else:
+                with contextlib.closing(
+                    http.client.HTTPSConnection(ca.directory.split("/")[2], context=trust)
+                ) as behind:
+                    behind.request(self.command, self.path, body, dict(self.headers))
+                    response = behind.getresponse()
+                    status, headers, data = response.status, response.getheaders(), response.read()
+                front.asked += "renewalInfo" in self.path
+                if self.path == "/order-plz":
+                    order = json.loads(base64.urlsafe_b64decode(json.loads(body)["payload"] + "=="))
+                    front.orders.append((order.get("replaces", ""), status))
+            self.send_response_only(status)
+            for name, value in (*headers, ("Content-Length", str(len(data)))):
+                if name != "Transfer-Encoding":
+                    self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(data)
+
+        do_GET = do_HEAD = do_POST = answer
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(ca.authority.with_name("own.pem"), ca.authority.with_name("own.key"))
+    with _serving(Handler, tls) as port:
+        front.directory = f"https://127.0.0.1:{port}/dir"
+        yield front
 
 
 @dataclass
@@ -198,12 +250,20 @@ def dns_provider(ca: Pebble) -> Iterator[Provider]:
         def log_message(self, *_: Any) -> None:
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        provider.url = f"http://127.0.0.1:{server.server_port}"
+    with _serving(Handler) as port:
+        provider.url = f"http://127.0.0.1:{port}"
+        yield provider
+
+
+@contextlib.contextmanager
+def _serving(handler: type[BaseHTTPRequestHandler], tls: ssl.SSLContext | None = None) -> Iterator[int]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:
-            yield provider
+            yield server.server_port
         finally:
             server.shutdown()
             thread.join()
@@ -217,20 +277,24 @@ def _own_command_lines() -> Iterator[bytes]:
 
 def use_acme_sh(patch: pytest.MonkeyPatch) -> None:
     """Make the daemons in this process use the nodes' acme.sh. Debian 12 has none, so apt fetches it once."""
-    if (providers.FOLDER / "dnsapi").is_dir():
-        return
+    if not (providers.FOLDER / "dnsapi").is_dir():
+        patch.setattr(providers, "FOLDER", _unpacked("acme.sh", "usr/share/acme.sh"))
+
+
+def _unpacked(package: str, part: str) -> Path:
+    """Returns a folder of a package of the nodes' Debian."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kvorum-tests"
     cache.mkdir(parents=True, exist_ok=True)
-    folder = cache / f"acme.sh-{rootfs.SUITE}"
-    with (cache / "acme.sh.lock").open("w") as lock:
+    folder = cache / f"{package}-{rootfs.SUITE}"
+    with (cache / f"{package}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not folder.exists():
             with tempfile.TemporaryDirectory(dir=cache) as scratch:
-                _download_acme_sh(Path(scratch)).rename(folder)
-    patch.setattr(providers, "FOLDER", folder)
+                (_download(package, Path(scratch)) / part).rename(folder)
+    return folder
 
 
-def _download_acme_sh(folder: Path) -> Path:
+def _download(package: str, folder: Path) -> Path:
     mirror = os.environ.get("KVORUM_DEBIAN_MIRROR", rootfs.MIRROR)
     keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
     (folder / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror}/debian {rootfs.SUITE} main\n")
@@ -239,10 +303,10 @@ def _download_acme_sh(folder: Path) -> Path:
         f"Dir::Etc::SourceList={folder}/sources.list", "Dir::Etc::SourceParts=-", f"Dir::Cache={folder}",
         f"Dir::State::Lists={folder}/lists", "Acquire::Languages=none",
     )  # fmt: skip
-    for words in (["update"], ["download", "acme.sh"]):
+    for words in (["update"], ["download", package]):
         subprocess.run(["apt-get", "-qq", *(f"-o{each}" for each in options), *words], cwd=folder, check=True)
     subprocess.run(["dpkg-deb", "-x", next(folder.glob("*.deb")), folder / "files"], check=True)
-    return folder / "files/usr/share/acme.sh"
+    return folder / "files"
 
 
 def own_certificate(days_old: float, days_left: float) -> dict[str, str]:

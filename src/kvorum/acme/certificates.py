@@ -24,6 +24,7 @@ from cryptography.x509.oid import NameOID
 from kvorum.acme import accounts, dns_challenge, http_challenge, request
 from kvorum.acme.authority import Authority, connected, new_key
 from kvorum.acme.renewal import Attempt, Installed
+from kvorum.acme.retry_after import Busy
 from kvorum.cluster.keys.page_certificate import OWN
 from kvorum.core import clock, durable
 from kvorum.core.connection_errors import describe_unexpected
@@ -88,16 +89,18 @@ class Certificates:
     async def order(self, log: TaskLog, who: str) -> None:
         """Get a certificate for the node's domains, and install it. A failure keeps the present one."""
         async with self._operation():
-            before = self.file
-            await self._note(self.last.next(int(time.time()), self.installed), is_running=True)
+            before, installed = self.file, self.installed
+            await self._note(self.last.next(int(time.time()), installed), is_running=True)
             try:
                 wanted = await request.collect(self._store)
-                chain, key = await _issue(self._store, wanted, self._scratch, self._open_port, log)
+                replaces = installed.id if installed else ""
+                chain, key = await _issue(self._store, wanted, replaces, self._scratch, self._open_port, log)
                 await self._replace(before, {"pem": chain, "key": key}, who)
             except (Exception, asyncio.CancelledError) as error:
                 is_stop = isinstance(error, asyncio.CancelledError)
                 reason = "its task was stopped" if is_stop else describe_unexpected(error).rstrip(".")
-                await self._note(replace(self.last, error=reason))
+                not_before = int(time.time()) + error.retry_s if isinstance(error, Busy) else 0
+                await self._note(replace(self.last, error=reason, not_before=not_before))
                 raise
             await self._note(replace(self.last, error=""))
             log.line("The web page uses the new certificate from now on. The node renews it by itself.")
@@ -105,7 +108,7 @@ class Certificates:
     async def revoke(self, account: accounts.Account, file: File, log: TaskLog, who: str) -> None:
         """Revoke the node's certificate ``file``, and delete it."""
         async with self._operation():
-            async with connected(self._store, account.directory) as authority:
+            async with connected(self._store, account.directory, log) as authority:
                 await authority.log_in(account)
                 await authority.call("revoke the certificate", "revoke", file.text)
             log.line("The CA has revoked the certificate.")
@@ -145,7 +148,7 @@ class Certificates:
 
 
 async def _issue(
-    store: Store, wanted: request.Request, scratch: Path, open_port: OpenPort, log: TaskLog
+    store: Store, wanted: request.Request, replaces: str, scratch: Path, open_port: OpenPort, log: TaskLog
 ) -> tuple[str, str]:
     """Returns a new certificate with its chain, and its key, both in PEM form."""
     for warning in wanted.warnings:
@@ -153,9 +156,9 @@ async def _issue(
     key, key_text = new_key()
     types = {each.name: "dns-01" if each.plugin in wanted.scripts else "http-01" for each in wanted.domains}
     log.line(f"Ordering a certificate for {', '.join(types)}")
-    async with connected(store, wanted.account.directory) as authority:
+    async with connected(store, wanted.account.directory, log) as authority:
         await authority.log_in(wanted.account)
-        proofs = await authority.call("order a certificate", "order", _csr(key, list(types)), types)
+        proofs = await authority.call("order a certificate", "order", _csr(key, list(types)), types, replaces)
         # One domain after the other, because some providers keep only one TXT record for a name.
         for domain in wanted.domains:
             if domain.name not in proofs:

@@ -45,6 +45,8 @@ class Script:
     files: Mapping[str, bytes] = field(repr=False)
     """The content of the files that settings name, by the setting's name."""
     proxy: str = field(repr=False)
+    own_text: str = field(repr=False)
+    """The administrator's script, or "" for the package's."""
 
     @property
     def secrets(self) -> list[str]:
@@ -61,7 +63,7 @@ async def record(script: Script, name: str, value: str, parent: Path, log: TaskL
 
     The script's files are below ``parent``, which should be in memory. A failed removal is only a warning.
     """
-    folder = await asyncio.to_thread(_prepare, parent, script.files)
+    folder = await asyncio.to_thread(_prepare, parent, {**script.files, "own.sh": script.own_text.encode()})
     is_added, deadline_s = False, DEADLINE_S
     try:
         log.line(f"Adding the TXT record {name} through the plugin '{script.plugin.id}'")

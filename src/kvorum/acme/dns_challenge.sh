@@ -48,5 +48,5 @@ while IFS= read -r kvorum_name; do
   IFS= read -r "$kvorum_name"
 done
 if [ -n "$https_proxy" ]; then export http_proxy https_proxy; fi
-. "$kvorum_folder/dnsapi/dns_$kvorum_provider.sh"
+if [ -s own.sh ]; then . ./own.sh; else . "$kvorum_folder/dnsapi/dns_$kvorum_provider.sh"; fi
 "dns_${kvorum_provider}_$kvorum_action" "$kvorum_record" "$kvorum_value"

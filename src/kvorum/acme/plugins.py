@@ -137,7 +137,8 @@ def entries(file: SectionFile) -> dict[str, Section]:
 def find(file: SectionFile, id: str) -> Section:
     """Returns a plugin's entry. Raises ``KvorumError``."""
     if (section := entries(file).get(id)) is None:
-        raise KvorumError(f"the ACME plugin '{id}' does not exist")
+        # Terraform looks for the first words, and Ansible for the second.
+        raise KvorumError(f"the ACME plugin '{id}' does not exist: it is not defined in /etc/pve/{FILE}")
     return section
 
 

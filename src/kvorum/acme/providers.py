@@ -1,4 +1,4 @@
-"""Lists the DNS providers for which Debian's package acme.sh has a script, with their settings.
+"""Lists the DNS providers for which Debian's package acme.sh or root has a script, with their settings.
 
 Each script describes itself in a variable ``dns_NAME_info``, whose format is in the package's page
 "DNS-API-Structural-Info-description". The scripts are only read here, and never run.
@@ -6,16 +6,22 @@ Each script describes itself in a variable ``dns_NAME_info``, whose format is in
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import os
 import re
+import stat
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+from kvorum.acme.plugins import API
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
 
 FOLDER = Path("/usr/share/acme.sh")
+OWN_FOLDER = Path("/usr/local/share/acme.sh/dnsapi")
+"""The administrator's scripts. Each replaces the package's script of the same name."""
 INSTALL = "apt install acme.sh curl"
 EVALUATING = frozenset({"lexicon", "nsd", "oci"})
 """The scripts that run their settings as commands."""
@@ -38,6 +44,8 @@ class Provider:
     """The settings that the script describes, with their descriptions."""
     accepted: frozenset[str]
     """These settings, and the other variables with their prefixes that the script reads."""
+    own_script: str = ""
+    """The text of a script from ``OWN_FOLDER``."""
 
     def refusal(self, names: Iterable[str]) -> str:
         """Returns a sentence about those of ``names`` that are not settings of the script, or ""."""
@@ -69,9 +77,24 @@ def describe(id: str, script: str) -> Provider | None:
 def installed() -> Mapping[str, Provider]:
     """Returns the providers by id. Without acme.sh, there are none. Blocks on the disk."""
     try:
-        return _read(FOLDER / "dnsapi", (FOLDER / "dnsapi").stat().st_mtime_ns)
+        found = dict(_read(FOLDER / "dnsapi", (FOLDER / "dnsapi").stat().st_mtime_ns))
     except OSError:
         return {}
+    for path in OWN_FOLDER.glob("dns_*.sh"):
+        found.pop(id := path.stem.removeprefix("dns_"), None)  # an unusable script must not go unnoticed
+        if re.fullmatch(API, id) and (provider := describe(id, script := _trusted_text(path))):
+            found[id] = replace(provider, own_script=script)
+    return dict(sorted(found.items()))
+
+
+def _trusted_text(path: Path) -> str:
+    """Returns a script, or "" if another user could have written it. A script gets the plugin's secrets."""
+    with contextlib.suppress(OSError):
+        facts = (path.stat(), path.parent.stat())
+        is_safe = all(each.st_uid in (0, os.geteuid()) and not each.st_mode & 0o022 for each in facts)
+        if is_safe and stat.S_ISREG(facts[0].st_mode):
+            return path.read_text(errors="replace")
+    return ""
 
 
 def find(id: str, among: Mapping[str, Provider]) -> Provider:
@@ -82,7 +105,8 @@ def find(id: str, among: Mapping[str, Provider]) -> Provider:
         raise KvorumError(f"DNS plugins need acme.sh on the node; run '{INSTALL}'")
     if id not in among:
         raise KvorumError(
-            f"acme.sh has no DNS provider '{id}'; see 'pvesh get /cluster/acme/challenge-schema'"
+            f"acme.sh has no DNS provider '{id}'; see 'pvesh get /cluster/acme/challenge-schema'. "
+            f"Your own {OWN_FOLDER}/dns_{id}.sh needs 'dns_{id}_info', and only root may be able to change it"
         )
     return among[id]
 

@@ -5,8 +5,12 @@ All times are in Unix seconds.
 
 from __future__ import annotations
 
+import base64
 import datetime
-from dataclasses import dataclass
+import zlib
+from dataclasses import dataclass, replace
+
+from cryptography import x509
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.node import certificates
@@ -16,6 +20,8 @@ BEFORE_EXPIRY_S = 30 * DAY_S
 FIRST_RETRY_S, LONGEST_RETRY_S = HOUR_S, 6 * HOUR_S
 """Let's Encrypt allows five failed validations of a name in an hour."""
 URGENT_S = 7 * DAY_S
+ASK_EVERY_S, SHORTEST_ASK_S = 6 * HOUR_S, 60
+"""The usual and the shortest pause between two requests for a renewal window (RFC 9773, section 4.3)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,17 +31,52 @@ class Installed:
     fingerprint: str
     begins: int
     ends: int
+    id: str = ""
+    """The name by which its CA knows it, or "" if it has none."""
+    advised: int | None = None
+    """The time of the renewal within the CA's window, if that is known."""
 
     @classmethod
     def of(cls, pem: bytes) -> Installed | None:
         """Returns the facts of a certificate, or ``None`` if it is invalid."""
         row = certificates.row("", pem)
-        return cls(row["fingerprint"], row["notbefore"], row["notafter"]) if "notafter" in row else None
+        return (
+            cls(row["fingerprint"], row["notbefore"], row["notafter"], _id(pem))
+            if "notafter" in row
+            else None
+        )
 
     @property
     def due(self) -> int:
-        """When the renewal begins: 30 days before the expiry, or halfway through a short lifetime."""
-        return self.ends - min(BEFORE_EXPIRY_S, (self.ends - self.begins) // 2)
+        """When the renewal begins: 30 days before the expiry, or halfway through a short lifetime.
+
+        The CA may advise any earlier time. A later one must leave half of that reserve for failures.
+        """
+        reserve_s = min(BEFORE_EXPIRY_S, (self.ends - self.begins) // 2)
+        if self.advised is None:
+            return self.ends - reserve_s
+        return max(self.begins, min(self.advised, self.ends - reserve_s // 2))
+
+    def within(self, start: int, end: int) -> Installed:
+        """Returns the certificate with the CA's advice. An empty window is invalid, and changes nothing.
+
+        The fingerprint picks the time, so that nodes spread over the window and each keeps its choice.
+        """
+        if end <= start:
+            return self
+        return replace(self, advised=start + zlib.crc32(self.fingerprint.encode()) % (end - start))
+
+
+def _id(pem: bytes) -> str:
+    """Returns the id of the issuer's key and the serial number, as in RFC 9773, section 4.1."""
+    try:
+        certificate = x509.load_pem_x509_certificate(pem)
+        key = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
+    except (ValueError, x509.ExtensionNotFound, x509.DuplicateExtension):
+        return ""
+    number = certificate.serial_number
+    parts = (key, number.to_bytes(number.bit_length() // 8 + 1, signed=True)) if key else ()
+    return ".".join(base64.urlsafe_b64encode(part).decode().rstrip("=") for part in parts)
 
 
 DAMAGED = Installed("", 0, 0)
@@ -52,6 +93,8 @@ class Attempt:
     count: int = 0
     """The number of attempts to replace that certificate."""
     error: str = ""
+    not_before: int = 0
+    """The end of the pause that the CA has asked for."""
 
     def next(self, now: int, installed: Installed | None) -> Attempt:
         """Returns the record for an order that begins now. The last error stays until that order ends."""
@@ -72,7 +115,7 @@ def next_try(installed: Installed, last: Attempt, now: float) -> int:
         return last.time + DAY_S  # the new certificate was due at once, and the next one would be too
     failures = last.count if last.concerns(installed) else 0
     pause_s = min(FIRST_RETRY_S << min(max(failures - 1, 0), 8), LONGEST_RETRY_S)
-    return max(installed.due, last.time + pause_s)
+    return max(installed.due, last.time + pause_s, last.not_before)
 
 
 def problem(

@@ -76,7 +76,8 @@ async def collect(store: Store) -> Request:
             warnings.append(f"The plugin '{id}' has settings without effect: {refusal}.")
         known = {name: value for name, value in plugin.settings.items() if name in provider.accepted}
         files = {name: _key_file(store, path, id) for name, path in key_files(known).items()}
-        scripts[id] = Script(replace(plugin, settings=known), files, cluster_option(store, "http_proxy"))
+        proxy = cluster_option(store, "http_proxy")
+        scripts[id] = Script(replace(plugin, settings=known), files, proxy, provider.own_script)
     return Request(account, settings.domains, scripts, tuple(warnings))
 
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import time
 from collections.abc import AsyncIterator, Callable
 
 from kvorum.acme import accounts, renewal, request
+from kvorum.acme.authority import DIRECTORY_S, connected
 from kvorum.acme.certificates import Certificates
+from kvorum.acme.retry_after import Busy
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import Reconciler, running
@@ -15,6 +19,8 @@ from kvorum.interface import ROOT, Work
 from kvorum.node import node_config
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
+
+logger = logging.getLogger(__name__)
 
 CHECK, CHECK_EVERY_S = "certificate", 300.0
 RENEW_TASK = "acmerenew"
@@ -29,6 +35,8 @@ class Renewals:
         self, store: Store, certificates: Certificates, tasks: TaskRunner, on_change: Callable[[], None]
     ) -> None:
         self._store, self._certificates, self._tasks, self._on_change = store, certificates, tasks, on_change
+        self._asked, self._ask_at = renewal.DAMAGED, 0.0
+        """The certificate that the CA was last asked about, with its advice, and when to ask again."""
 
     async def obstacle(self) -> str:
         """Returns why the node's settings allow no order, or "" if they do."""
@@ -46,7 +54,11 @@ class Renewals:
             return True
 
     def _present(self) -> renewal.Installed | None:
-        return (self._certificates.installed or renewal.DAMAGED) if self._certificates.file else None
+        if self._certificates.file is None:
+            return None
+        installed = self._certificates.installed or renewal.DAMAGED
+        is_advised = installed.fingerprint == self._asked.fingerprint and self.has_domains()
+        return self._asked if is_advised else installed
 
     def next_try(self) -> int | None:
         """Returns the time of the next automatic order. A node's first certificate is never automatic."""
@@ -75,8 +87,34 @@ class Renewals:
         async with running(Reconciler("renewal of the certificate", self._renew, on=on)):
             yield
 
+    async def _ask(self) -> None:
+        """Fetch the CA's renewal window when that is due. A failure keeps the last advice."""
+        installed, now = self._present(), time.time()
+        if (
+            installed is None
+            or not installed.id
+            or not self._certificates.last.not_before <= now < installed.ends
+        ):
+            return
+        if (installed is self._asked and clock.now() < self._ask_at) or await self.obstacle():
+            return
+        pause_s = 0
+        try:
+            account = accounts.read(self._store, request.settings_of(self._store, self._store.node).account)
+            async with connected(self._store, account.directory) as authority:
+                call = ("renewal_window", installed.id)
+                if window := await authority.call("ask when to renew", *call, deadline_s=DIRECTORY_S):
+                    start, end, pause_s = window
+                    installed = installed.within(start, end)
+        except (KvorumError, OSError) as error:
+            logger.info("the certificate's renewal keeps its time: %s", error)
+            pause_s = error.retry_s if isinstance(error, Busy) else 0
+        self._asked = installed
+        self._ask_at = clock.now() + max(pause_s or renewal.ASK_EVERY_S, renewal.SHORTEST_ASK_S)
+
     async def _renew(self) -> float | None:
         self._on_change()
+        await self._ask()
         if (when := self.next_try()) is None:
             return None
         if when > (now := time.time()):

@@ -1,12 +1,14 @@
 """Talks to a CA with the library ``acme``, in a process of its own. ``authority`` starts it.
 
 Each line of the standard input is a JSON list: the name of a method of ``Session``, and its arguments. The
-answer is a line with ``result`` or ``error``. The library blocks and needs 30 MiB, so no daemon imports it.
+answer is a line with ``result`` or ``error``. If the CA asks for a pause, an error also has ``retry_s``,
+and the caller may repeat the call. The library blocks and needs 30 MiB, so no daemon imports it.
 The caller sets the deadlines, and kills this process.
 """
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import json
 import logging
@@ -18,17 +20,19 @@ from typing import Any
 import requests
 from acme import challenges, client, errors, messages
 from cryptography import x509
-from josepy import jwa, jwk
+from josepy import json_util, jwa, jwk
 from josepy.errors import DeserializationError
 from requests.adapters import HTTPAdapter
 
 from kvorum import __version__
+from kvorum.acme.retry_after import Busy, seconds_of
 from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe, excerpt, http_status, url_secrets
 from kvorum.core.errors import KvorumError
 
 NONCE_TRIES = 30
 _REQUEST_S, _MEMORY_BYTES, _LONGEST_PAUSE_S = 30, 256 << 20, 10.0
+_LONGEST_POLL_S = 60
 _CURVES = {256: jwa.ES256, 384: jwa.ES384, 521: jwa.ES512}
 
 
@@ -43,7 +47,34 @@ class _SystemTrust(HTTPAdapter):
         """The context verifies. The inherited method would add the CAs of ``requests`` to it."""
 
 
+def _retry_s(response: requests.Response) -> int | None:
+    return seconds_of(response.headers.get("Retry-After", ""), time.time())
+
+
+class _NewOrder(messages.NewOrder):
+    replaces: str = json_util.field("replaces", omitempty=True)
+
+
+class _Client(client.ClientV2):
+    @classmethod
+    def retry_after(cls, response: requests.Response, default: int) -> datetime.datetime:
+        """The library would take a date in this header for local time."""
+        pause_s = min(_retry_s(response) or default, _LONGEST_POLL_S)
+        return datetime.datetime.now() + datetime.timedelta(seconds=pause_s)
+
+
 class _Network(client.ClientNetwork):
+    @classmethod
+    def _check_response(
+        cls, response: requests.Response, content_type: str | None = None
+    ) -> requests.Response:
+        try:
+            return super()._check_response(response, content_type)
+        except errors.Error as error:
+            if response.status_code in (429, 503) and (retry_s := _retry_s(response)):
+                raise Busy("", retry_s) from error
+            raise
+
     def post(self, *arguments: Any, **named: Any) -> requests.Response:
         """A CA may refuse any nonce (RFC 8555, section 6.5), and the library tries only twice."""
         for _ in range(NONCE_TRIES // 2 - 1):
@@ -59,6 +90,7 @@ class Session:
     """The conversation with one CA. ``connect`` comes first."""
 
     _client: client.ClientV2
+    _renewal_info: str
     _key: jwk.JWK
     _order: messages.OrderResource
 
@@ -80,7 +112,8 @@ class Session:
         if not isinstance(document, dict) or not {"newNonce", "newAccount", "newOrder"} <= document.keys():
             raise KvorumError("this is no ACME directory; its address often ends in /directory")
         meta: dict[str, Any] = document.get("meta") or {}
-        self._client = client.ClientV2(messages.Directory.from_json({**document, "meta": meta}), network)
+        self._renewal_info = document.get("renewalInfo", "")
+        self._client = _Client(messages.Directory.from_json({**document, "meta": meta}), network)
         return meta
 
     def log_in(self, key: str, location: str) -> None:
@@ -111,15 +144,30 @@ class Session:
         request = messages.UpdateRegistration.from_json(changes) if changes else None
         return self._post(self._client.net.account.uri, request).json()
 
-    def order(self, csr: str, types: dict[str, str]) -> dict[str, list[str]]:
+    def renewal_window(self, id: str) -> list[int] | None:
+        """Returns the start and the end of a certificate's renewal window (RFC 9773), and ``Retry-After``."""
+        if not self._renewal_info:
+            return None
+        answer = self._client.net.get(f"{self._renewal_info.rstrip('/')}/{id}")
+        window = messages.RenewalInfo.from_json(answer.json()).suggested_window
+        return [int(window.start.timestamp()), int(window.end.timestamp()), _retry_s(answer) or 0]
+
+    def order(self, csr: str, types: dict[str, str], replaces: str) -> dict[str, list[str]]:
         """Order a certificate. ``types`` has the type of challenge for each domain.
 
         Returns the path and the text that each domain must publish, unless the CA still accepts its last
         proof. A DNS challenge has no path.
         """
-        self._order, proofs = self._client.new_order(csr.encode()), {}
-        for authorization in self._order.authorizations:
-            body = authorization.body
+        answer, proofs = self._new_order(list(types), replaces), {}
+        self._order = messages.OrderResource(
+            body=messages.Order.from_json(answer.json()),
+            uri=answer.headers.get("Location"),
+            csr_pem=csr.encode(),
+            authorizations=[],
+        )
+        for url in self._order.body.authorizations:
+            body = messages.Authorization.from_json(self._post(url, None).json())
+            authorization = messages.AuthorizationResource(body=body, uri=url)
             name = ("*." if body.wildcard else "") + body.identifier.value
             if body.status == messages.STATUS_VALID:
                 continue
@@ -131,15 +179,26 @@ class Session:
             proofs[name] = [path, offered.chall.validation(self._key)]
         return proofs
 
+    def _new_order(self, names: list[str], replaces: str) -> requests.Response:
+        url = self._client.directory["newOrder"]
+        identifiers = [messages.Identifier(typ=messages.IDENTIFIER_FQDN, value=name) for name in names]
+        if replaces and self._renewal_info:
+            # A CA refuses a predecessor with another account or other names, or that has a successor.
+            with contextlib.suppress(errors.Error):
+                return self._post(url, _NewOrder(identifiers=identifiers, replaces=replaces))
+        return self._post(url, _NewOrder(identifiers=identifiers))
+
     def validate(self, name: str) -> None:
         """Ask the CA to check a domain's proof, and wait for its verdict."""
         authorization, challenge = self._challenges[name]
         if challenge.status == messages.STATUS_PENDING:
             self._client.answer_challenge(challenge, challenge.chall.response(self._key))
+            self._challenges[name] = (authorization, challenge.update(status=messages.STATUS_PROCESSING))
         pause_s = 0.1
         while authorization.body.status == messages.STATUS_PENDING:
             time.sleep(pause_s)
-            authorization, pause_s = self._client.poll(authorization)[0], min(pause_s * 2, _LONGEST_PAUSE_S)
+            authorization, answer = self._client.poll(authorization)
+            pause_s = min(_retry_s(answer) or min(pause_s * 2, _LONGEST_PAUSE_S), _LONGEST_POLL_S)
         if authorization.body.status != messages.STATUS_VALID:
             found = (each.error for each in authorization.body.challenges if each.error)
             raise next(found, KvorumError(f"the authorization is {authorization.body.status.name}"))
@@ -198,6 +257,8 @@ def main() -> None:
         name, *arguments = json.loads(line)
         try:
             answer = {"result": getattr(session, name)(*arguments)}
+        except Busy as busy:
+            answer = {"error": reason(busy.__cause__ or busy, session.secrets), "retry_s": busy.retry_s}
         except Exception as error:
             answer = {"error": reason(error, session.secrets)}
         sys.stdout.write(json.dumps(answer) + "\n")

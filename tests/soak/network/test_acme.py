@@ -1,6 +1,6 @@
 """Tests certificates from a CA on real nodes: the commands, a join, and a renewal under an open console.
 
-The CA is this machine's pebble, which runs in the node n1. tests/soak/network/test_acme_orders.py has the
+The CA is pebble, which runs in the node n1. tests/soak/network/test_acme_orders.py has the
 details.
 """
 
@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -32,23 +31,23 @@ def put(lab: Lab, node: str, path: str, data: bytes) -> None:
     assert process.returncode == 0
 
 
-def start_ca(cluster: Cluster, folder: Path) -> str:
-    """Run a CA in n1 that finds every domain but n1.example.com at n2. Returns its directory."""
-    lab, host = cluster.lab, address(cluster.lab, "n1", 0)
+def start_ca(cluster: Cluster, folder: Path, first: str = "n1", second: str = "n2") -> str:
+    """Run a CA in ``first`` that finds every domain but n1.example.com at ``second``. Returns its URL."""
+    lab, host = cluster.lab, address(cluster.lab, first, 0)
     acme_world.write_server_files(folder, host, 14000, 80, needs_binding=False)
     for file in folder.iterdir():
-        put(lab, "n1", f"/root/{file.name}", file.read_bytes())
-    for program, *words in acme_world.commands(address(lab, "n2", 0), 8053, 8055):
-        put(lab, "n1", f"/root/{program}", Path(str(shutil.which(program))).read_bytes())
+        put(lab, first, f"/root/{file.name}", file.read_bytes())
+    for program, *words in acme_world.commands(address(lab, second, 0), 8053, 8055):
+        put(lab, first, f"/root/{Path(program).name}", Path(program).read_bytes())
         options = ("--working-directory=/root", "-EPEBBLE_VA_NOSLEEP=1", "-EPEBBLE_AUTHZREUSE=0")
-        cluster.run_ok("n1", "systemd-run", *options, f"/root/{program}", *words)
-    for node in ("n1", "n2"):
+        cluster.run_ok(first, "systemd-run", *options, f"/root/{Path(program).name}", *words)
+    for node in {first, second}:
         put(lab, node, "/usr/local/share/ca-certificates/test.crt", (folder / "ca.pem").read_bytes())
         cluster.run_ok(node, "update-ca-certificates")
-    cluster.until("n1", "ss -ltn | grep -q :14000 && ss -ltn | grep -q :8055")
+    cluster.until(first, "ss -ltn | grep -q :14000 && ss -ltn | grep -q :8055")
     record = f'{{"host":"n1.example.com.","addresses":["{host}"]}}'
     script = "import sys, urllib.request as r; r.urlopen('http://127.0.0.1:8055/add-a', sys.argv[1].encode())"
-    cluster.run_ok("n1", "python3", "-c", script, record)
+    cluster.run_ok(first, "python3", "-c", script, record)
     return f"https://{host}:14000/dir"
 
 

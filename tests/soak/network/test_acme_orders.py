@@ -6,10 +6,10 @@ import asyncio
 import base64
 import json
 import logging
-import shutil
 import socket
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -19,9 +19,11 @@ import pytest
 from acme_world import (
     EAB,
     TERMS,
+    Front,
     Pebble,
     Provider,
     dns_provider,
+    front_of,
     has_ipv6,
     own_certificate,
     pebble,
@@ -31,7 +33,7 @@ from child_processes import children_with
 from cryptography.hazmat.primitives import serialization
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.acme import authority, http_challenge, providers, renewal
+from kvorum.acme import accounts, authority, http_challenge, providers, renewal
 from kvorum.acme.certificates import Certificates
 from kvorum.acme.service import Renewals
 from kvorum.core import sandbox_launcher
@@ -56,6 +58,19 @@ def provider(ca: Pebble, monkeypatch: pytest.MonkeyPatch) -> Iterator[Provider]:
     use_acme_sh(monkeypatch)
     with dns_provider(ca) as running:
         yield running
+
+
+@pytest.fixture
+def front(ca: Pebble) -> Iterator[Front]:
+    with front_of(ca) as running:
+        yield running
+
+
+async def advised(cluster: ThreeNodes) -> None:
+    """Wait for pebble's advice: two thirds of the lifetime, give or take a day."""
+    row = await installed(cluster)
+    middle = (row["notbefore"] + 2 * row["notafter"]) // 3
+    await until(lambda: abs((cluster["n2"].service(Renewals).next_try() or 0) - middle) < 86_410)
 
 
 async def set_up(cluster: ThreeNodes, ca: Pebble, **options: str) -> None:
@@ -98,8 +113,9 @@ async def test_a_certificates_whole_life_with_a_ca_that_refuses_half_of_the_nonc
     first = await installed(cluster)
     assert sorted(first["san"]) == ["n2.example.com", "six.example.com"] and "Pebble" in first["issuer"]
     assert first["pem"].count("BEGIN CERTIFICATE") == 2, "the chain is complete"
+    await advised(cluster)
     status = await cluster.call("GET", "/kvorum/nodes/n2/acme")
-    assert status["renews_at"] == first["notafter"] - 30 * 86_400 and await problems(cluster) == {}
+    assert status["renews_at"] == cluster["n2"].service(Renewals).next_try() and await problems(cluster) == {}
     with pytest.raises(Conflict, match="already has a custom certificate; use --force"):
         await cluster.call("POST", CERTIFICATE)
     with pytest.raises(Conflict, match="days left; use --force"):
@@ -324,10 +340,10 @@ async def test_a_script_runs_without_roots_powers_and_gets_only_its_own_settings
     three_nodes: ThreeNodes, ca: Pebble, provider: Provider, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster, folder = three_nodes, tmp_path / "acme.sh"
-    (folder / "dnsapi").mkdir(parents=True)
-    shutil.copy(providers.FOLDER / "acme.sh", folder)
-    (folder / "dnsapi/dns_own.sh").write_text(SCRIPT)
-    monkeypatch.setattr(providers, "FOLDER", folder)
+    folder.mkdir(0o755)
+    (folder / "dns_own.sh").touch(0o644)
+    (folder / "dns_own.sh").write_text(SCRIPT)
+    monkeypatch.setattr(providers, "OWN_FOLDER", folder)
     for name in ("PATH", "BASH_ENV", "LD_PRELOAD", "ENV", "https_proxy", "kvorum_folder"):
         with pytest.raises(ParameterError, match=f"has no setting {name}; it has OWN_Token, OWN_Key"):
             await add_plugin(cluster, f"{name}=/nowhere", "own")
@@ -375,3 +391,53 @@ async def test_a_damaged_certificate_is_reported_and_replaced(three_nodes: Three
     await set_up(cluster, ca)
     await until(lambda: cluster["n2"].service(Certificates).installed)
     assert await problems(cluster) == {}
+
+
+async def test_a_node_replaces_a_certificate_that_its_ca_has_revoked(
+    three_nodes: ThreeNodes, ca: Pebble, front: Front
+) -> None:
+    cluster, certificates = three_nodes, three_nodes["n2"].service(Certificates)
+    await set_up(cluster, replace(ca, directory=front.directory))
+    await cluster.run("POST", CERTIFICATE)
+    await advised(cluster)
+    first, renewals = certificates.installed, cluster["n2"].service(Renewals)
+    async with authority.connected(cluster.store, front.directory) as connection:
+        await connection.log_in(accounts.read(cluster.store, "default"))
+        await connection.call("revoke", "revoke", (await installed(cluster))["pem"])
+    await renewals._ask()
+    assert first is not None and front.asked == 1, "the node keeps the CA's pause"
+
+    certificates.last, renewals._ask_at = renewal.Attempt(), 0  # as after a day
+    await cluster.call("PUT", "/nodes/n2/config", {"description": "wakes the renewal"})
+    await until(lambda: certificates.installed != first)
+    assert [replaces for replaces, _ in front.orders[:2]] == ["", first.id]
+    await advised(cluster)
+
+    second, front.orders = certificates.installed, []
+    await cluster.run("PUT", CERTIFICATE, {"force": 1})
+    assert second is not None and front.orders == [(second.id, 201)]
+    await cluster.call("PUT", "/nodes/n2/config", {"acme": "domains=other.example.com"})
+    await cluster.run("PUT", CERTIFICATE, {"force": 1})
+    assert front.orders[1][1] >= 400 and front.orders[2:] == [("", 201)], "other names replace nothing"
+
+
+async def test_an_order_waits_for_a_busy_ca_at_every_step_and_remembers_a_long_pause(
+    three_nodes: ThreeNodes, ca: Pebble, front: Front
+) -> None:
+    cluster, steps = (
+        three_nodes,
+        ("/dir", "nonce", "order-plz", "authZ", "chalZ", "finalize", "my-order", "certZ"),
+    )
+    front.busy = {"sign-me-up": "1"}
+    await set_up(cluster, replace(ca, directory=front.directory))
+    await cluster.call("POST", CUSTOM, own_certificate(1, 89))
+    front.busy = {"order-plz": "50000"}
+    with pytest.raises(TaskFailed, match=r"503.*the CA asks for a pause of 50000 s"):
+        await cluster.run("PUT", CERTIFICATE, {"force": 1})
+    await cluster["n2"].restart_daemon()
+    last = cluster["n2"].service(Certificates).last
+    assert last.not_before >= last.time + 50_000
+
+    front.busy = dict.fromkeys(steps, "1")
+    log = (await cluster.run("PUT", CERTIFICATE, {"force": 1})).log
+    assert log.count("The CA is busy; waiting 1 s") == len(steps) and await problems(cluster) == {}

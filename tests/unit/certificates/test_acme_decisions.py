@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.acme import accounts, http_challenge, plugins, renewal, request, transfer
+from kvorum.acme import accounts, http_challenge, plugins, providers, renewal, request, retry_after, transfer
 from kvorum.acme.certificates import Certificates
 from kvorum.acme.renewal import DAY_S, HOUR_S, Attempt, Installed
 from kvorum.cli.acme_account import complete_registration
@@ -224,3 +224,38 @@ def test_a_secret_that_is_given_instead_of_its_file_is_not_repeated(value: str) 
     with pytest.raises(UsageFailure, match="the name of a readable file") as failure:
         resolve_files("pvenode", {"data": value})
     assert "hunter2" not in str(failure.value)
+
+
+def test_the_cas_window_moves_the_renewal_but_never_close_to_the_expiry() -> None:
+    times = {Installed(f"{n}", 0, NINETY.ends).within(10 * DAY_S, 12 * DAY_S).due for n in range(20)}
+    assert len(times) == 20 and all(10 * DAY_S <= each < 12 * DAY_S for each in times)
+    assert NINETY.within(89 * DAY_S, 99 * DAY_S).due == 75 * DAY_S
+    assert NINETY.within(5, 5) == NINETY.within(6, 5) == NINETY
+    fresh = Installed("BB", DAY_S, NINETY.ends).within(-9, -1)
+    assert renewal.next_try(fresh, Attempt(DAY_S, "AA", 1), DAY_S) == 2 * DAY_S, "no flood of orders"
+
+
+def test_the_next_order_keeps_the_pause_that_the_ca_has_asked_for() -> None:
+    last = Attempt(NINETY.due, "AA", 1, "busy", NINETY.due + DAY_S)
+    assert renewal.next_try(NINETY, last, last.time) == last.not_before
+    for header, seconds in {
+        "120": 120, "0": 1, "9" * 30: DAY_S, "Thu, 01 Jan 1970 00:10:00 GMT": 500,
+        "Thu Jan  1 00:10:00 1970": 500, "Thu, 01 Jan 1970 00:00:00 GMT": 1, "": None, "soon": None,
+    }.items():  # fmt: skip
+        assert retry_after.seconds_of(header, 100) == seconds, header
+
+
+def test_roots_script_replaces_the_packages_unless_others_can_change_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(providers, "FOLDER", tmp_path)
+    monkeypatch.setattr(providers, "OWN_FOLDER", tmp_path / "own")
+    for folder, title in (("dnsapi", "Debian"), ("own", "Newer"), ("own", "Edited")):
+        (script := tmp_path / folder / "dns_a.sh").parent.mkdir(0o755, exist_ok=True)
+        script.touch(0o644)
+        script.write_text(f"dns_a_info='{title}\nOptions:\n A_Key A key\n'\n")
+        assert providers.installed()["a"].title == title
+    for path in (script, script.parent):
+        path.chmod(0o775)
+        assert "a" not in providers.installed()
+        path.chmod(0o755)

@@ -215,7 +215,7 @@ async def register(ctx: Context, p: Registration) -> Work:
     async def run(log: TaskLog) -> None:
         account = Account(p.directory, "", new_key()[1], tos=p.tos_url or None)
         log.line(f"Registering the account '{p.name}' at {p.directory}")
-        async with connected(ctx.store, p.directory) as authority:
+        async with connected(ctx.store, p.directory, log) as authority:
             _check_conditions(p, _meta(authority.meta))
             await authority.log_in(account)
             call = ("register", _mailto(p.contact), bool(p.tos_url), p.eab_kid or "", hmac_key)
@@ -247,7 +247,7 @@ async def update(ctx: Context, p: Update) -> Work:
 
     async def run(log: TaskLog) -> None:
         changes = {"contact": _mailto(p.contact)} if p.contact else {}
-        details = await _change(ctx, account, "update the account", changes)
+        details = await _change(ctx, account, "update the account", changes, log)
 
         def save(edit: Edit) -> None:
             if accounts.parse(p.name, edit.text(path)).key == account.key:
@@ -280,7 +280,7 @@ async def deactivate(ctx: Context, p: Deactivation) -> Work:
     async def run(log: TaskLog) -> None:
         try:
             account = accounts.parse(p.name, file.text)
-            await _change(ctx, account, "deactivate the account", {"status": "deactivated"})
+            await _change(ctx, account, "deactivate the account", {"status": "deactivated"}, log)
         except KvorumError as error:
             if not p.force:
                 raise KvorumError(f"{error}. The account stays; 'force' removes it all the same") from None
@@ -294,8 +294,10 @@ async def deactivate(ctx: Context, p: Deactivation) -> Work:
     return Work("acmedeactivate", p.name, run)
 
 
-async def _change(ctx: Context, account: Account, purpose: str, changes: dict[str, Any]) -> Details:
-    async with connected(ctx.store, account.directory) as authority:
+async def _change(
+    ctx: Context, account: Account, purpose: str, changes: dict[str, Any], log: TaskLog
+) -> Details:
+    async with connected(ctx.store, account.directory, log) as authority:
         await authority.log_in(account)
         details: Details = _fitting(await authority.call(purpose, "update", changes), Details)
         return details
