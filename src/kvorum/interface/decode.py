@@ -20,7 +20,7 @@ from pydantic_core import ErrorDetails
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.interface.declare import Parameters
-from kvorum.interface.formats import InvalidSchedule
+from kvorum.interface.formats import InvalidSchedule, split_list
 
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
@@ -36,6 +36,12 @@ _PROPERTY_STRINGS = frozenset({
 """The ``key=value,…`` parameters that a GET returns as objects. A JSON body may send them back as objects."""
 _SEPARATORS = {"groups": ",", "registered-tags": ";"}
 """The parameters that are one text, but that a GET returns as arrays. A JSON body may send them as arrays."""
+_LISTS = frozenset({
+    "bridge_vids", "contact", "content", "content-dirs", "delete", "dow", "group_classes", "groups", "idlist",
+    "mailto", "monhost", "nameserver", "nodes", "privs", "resources", "revert", "roles", "searchdomain",
+    "storage", "tags", "target-storage", "targetstorage", "tokens", "user_classes", "users", "vms",
+})  # fmt: skip
+"""The lists that some methods take as one text. Clients may also repeat them, once for each value."""
 MAX_PARAMETERS = 4096
 """The maximum number of parameters in a request. No method has this many.
 
@@ -116,6 +122,8 @@ class Decoder:
         self._optional = {
             field.alias or name for name, field in model.model_fields.items() if not field.is_required()
         } - _SELECTIONS
+        # The 'content' of a storage is a list, but that of a file is not.
+        self._lists = _LISTS - {"content"} if "file" in model.model_fields else _LISTS
         self._has_delete = "delete" in model.model_fields
         none_by_default = {
             field.alias or name for name, field in model.model_fields.items() if field.default is None
@@ -153,23 +161,30 @@ class Decoder:
         # The only errors are empty values of optional parameters, such as numbers. Treat these as omitted.
         return self.decode(path_values, [(name, text) for name, text in pairs if name not in blank])
 
-    def _gather(self, path_values: Mapping[str, str], pairs: Iterable[tuple[str, str]]) -> dict[str, object]:
+    def _gather(self, path_values: Mapping[str, str], pairs: Pairs) -> dict[str, object]:
         values: dict[str, object] = dict(path_values)
         errors: dict[str, str] = {}
+        lists: dict[str, dict[str, None]] = {}
+        omitted = self._omitted_if_empty
+        if self._has_delete and not all(text for _, text in pairs):  # an empty value agrees with a deletion
+            named = (key for name, text in pairs if name == "delete" for key in split_list(text))
+            omitted = frozenset(named) - _SELECTIONS
         for name, text in pairs:
-            if not text and name in self._omitted_if_empty:
+            if not text and name in omitted:
                 continue
             if name in self._sequences:
                 items = values.setdefault(name, [])
                 assert isinstance(items, list)
                 items.append(text)
+            elif name in self._lists and name not in path_values:
+                lists.setdefault(name, {})[text] = None
             elif name not in values:
                 values[name] = text
             elif values[name] != text:
                 errors[name] = _given_twice(name, str(values[name]), text, in_path=name in path_values)
         if errors:
             raise ParameterError(errors)
-        return values
+        return values | {name: ",".join(filter(None, texts)) for name, texts in lists.items()}
 
 
 def _given_twice(name: str, first: str, second: str, *, in_path: bool) -> str:

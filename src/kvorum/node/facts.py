@@ -79,6 +79,7 @@ def status(record: NodeRecord) -> dict[str, object]:
     return {
         "cpu": record.cpu,
         "wait": record.wait,
+        "idle": max(0.0, 1 - record.cpu - record.wait),
         "ksm": {"shared": _ksm_bytes()},
         "uptime": record.uptime,
         "loadavg": [f"{load:.2f}" for load in os.getloadavg()],
@@ -95,6 +96,7 @@ def status(record: NodeRecord) -> dict[str, object]:
             "cores": psutil.cpu_count(logical=False) or threads,
             "sockets": _sockets(),
             "model": _cpu_model(),
+            "vendor": _first_cpuinfo("vendor_id"),
             "mhz": _first_cpuinfo("cpu MHz"),
             "flags": _first_cpuinfo("flags"),
             "hvm": "1" if {"vmx", "svm"} & set(_first_cpuinfo("flags").split()) else "0",

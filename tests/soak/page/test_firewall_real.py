@@ -112,7 +112,11 @@ def test_a_guests_status_names_each_switch_that_is_off(root: Page, cluster: Serv
     says(status, "The switch of net0 is off.")
 
 
-def test_rules_are_edited_and_the_deciding_one_is_marked(root: Page, cluster: ServedCluster) -> None:
+@pytest.mark.parametrize("quirks", ["pve", "none"])
+def test_rules_are_edited_and_the_deciding_one_is_marked(
+    root: Page, cluster: ServedCluster, quirks: str
+) -> None:
+    cluster.run(cluster.nodes.call("PUT", "/cluster/options", {"api-quirks": quirks}))
     write(cluster, "cluster", "[OPTIONS]\nenable: 1\n")
     write(cluster, "100", "[OPTIONS]\nenable: 1\n[RULES]\nIN ACCEPT -p tpc -dport 80 -log warning # web\n")
     card = {"net0": "virtio,bridge=vmbr0,firewall=1"}

@@ -68,7 +68,7 @@ A join token replaces both the fingerprint and the password. A join without a fi
 error shows the fingerprint for the administrator to compare.
 """
 BEYOND = {
-    ("PUT", "/cluster/options"): {"templates"},
+    ("PUT", "/cluster/options"): {"api-quirks", "templates"},
     ("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}"): {"force"},
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},

@@ -3492,6 +3492,7 @@ export interface Answers {
     data: {
       cpu: number;
       wait: number;
+      idle?: number;
       ksm: { shared: number };
       uptime: number;
       loadavg: Array<string>;
@@ -3503,6 +3504,7 @@ export interface Answers {
         cores: number;
         sockets: number;
         model: string;
+        vendor?: string;
         mhz: string;
         flags: string;
         hvm: string;

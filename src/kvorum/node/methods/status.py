@@ -95,6 +95,7 @@ NodeStatus = Annotated[
         {
             "cpu": float,
             "wait": float,
+            "idle": float | None,
             "ksm": {"shared": int},
             "uptime": int,
             "loadavg": list[str],
@@ -106,6 +107,7 @@ NodeStatus = Annotated[
                 "cores": int,
                 "sockets": int,
                 "model": str,
+                "vendor": str | None,
                 "mhz": str,
                 "flags": str,
                 "hvm": str,

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import listed
@@ -26,6 +26,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.clone.template import Templates
 from kvorum.operations.container.new_volumes import NewVolumes
 from kvorum.operations.container.variables import refusal_by_peers
 from kvorum.operations.destroy import Removal
@@ -146,10 +147,22 @@ class Creation:
                     await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
             if plan.pool:
                 await put_in_pool(ctx.store, plan.pool, vmid, who=who)
+            if config.template and not plan.is_restore:
+                await self._convert(vmid, log)
             if plan.start:
                 await power.start(self._manager, vmid, who, log)
 
         return Work("vzrestore" if plan.is_restore else "vzcreate", str(vmid), run)
+
+    async def _convert(self, vmid: int, log: TaskLog) -> None:
+        """Do what ``pct template`` does. A storage without base images still holds a template."""
+        templates = self._ctx.service(Templates)
+        try:
+            templates.check(vmid)
+        except KvorumError as error:
+            log.line(f"the template allows only full clones: {error}")
+        else:
+            await templates.make(vmid, who=self._ctx.identity.name, log=log)
 
     async def _check_id(self, plan: Plan, operation: Operation) -> None:
         """Raise ``KvorumError`` unless the id is free, or has the container that the plan may replace."""
