@@ -159,7 +159,9 @@ class RunningContainer(Running):
         async with self._changing:
             config, files, node = self._config, self._files, host.read_node()
             self.processors = ()
-            self.processors = limits.choose_processors(config.cpus, node, self._taken_processors())
+            self.processors = limits.choose_processors(
+                config.cpus, node, self._taken_processors(), host.read_seats()
+            )
             devices = staging.device_numbers(config)
             compiled = compiler.compile_config(config, node, files, self.processors, devices)
             for warning in compiled.warnings:
@@ -236,7 +238,7 @@ class RunningContainer(Running):
                 taken = list(self._taken_processors())
                 for own in processors:
                     taken.remove(own)
-                processors = limits.choose_processors(config.cpus, node, taken)
+                processors = limits.choose_processors(config.cpus, node, taken, host.read_seats())
             # The kernel refuses to empty the list of a group that has processes.
             value = limits.values(config, processors or node.processors)[key]
             await self._unit.set_limit(limits.FILES[key], value)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import shutil
 import threading
+from collections.abc import Mapping
 from pathlib import Path
 
 from kvorum.container.lxc import limits
@@ -25,6 +27,20 @@ def read_node() -> limits.Node:
     processors = text_in(CGROUPS / "cpuset.cpus.effective") or text_in(Path("/sys/devices/system/cpu/online"))
     has_apparmor = Path("/sys/kernel/security/apparmor").is_dir()
     return limits.Node(frozenset(enforces), limits.parse_processors(processors), has_apparmor)
+
+
+@functools.cache
+def read_seats(devices: Path = Path("/sys/devices")) -> Mapping[int, limits.Seat]:
+    """Returns the processors' topology (see the kernel's admin-guide/cputopology)."""
+    slow = limits.parse_processors(text_in(devices / "cpu_atom/cpus"))  # Intel's efficiency cores
+    seats = {}
+    for number in limits.parse_processors(text_in(devices / "system/cpu/online")):
+        core, socket = (
+            limits.parse_processors(text_in(devices / f"system/cpu/cpu{number}/topology/{name}_cpus_list"))
+            for name in ("core", "package")
+        )
+        seats[number] = limits.Seat(min(core, default=number), min(socket, default=0), number in slow)
+    return seats
 
 
 def reserve_ids(id_map: IdMap) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from kvorum.guests.container_config import ContainerConfig
 
@@ -18,6 +19,14 @@ FILES = {
 """The cgroup's file for each setting (see the kernel's admin-guide/cgroup-v2)."""
 _PERIOD_US = 100_000
 _SHORTEST_QUOTA_US = 1000
+
+
+class Seat(NamedTuple):
+    """Where a logical processor is. ``core`` is the same for the threads of one core."""
+
+    core: int
+    socket: int = 0
+    is_slow: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,12 +53,29 @@ def values(config: ContainerConfig, processors: Sequence[int]) -> Mapping[str, s
     }
 
 
-def choose_processors(count: int, node: Node, taken: Iterable[int]) -> tuple[int, ...]:
-    """Returns the ``count`` processors that other containers have ``taken`` least often, or () for all."""
+def choose_processors(
+    count: int, node: Node, taken: Iterable[int], seats: Mapping[int, Seat]
+) -> tuple[int, ...]:
+    """Returns the ``count`` processors that other containers have ``taken`` least often, or () for all.
+
+    Among equals, it prefers cores with idle threads, then fast cores, then one socket.
+    """
     if "cores" not in node.enforces or not 0 < count < len(node.processors):
         return ()
-    users = Counter(taken)
-    return tuple(sorted(sorted(node.processors, key=lambda processor: users[processor])[:count]))
+    left = {processor: seats.get(processor, Seat(processor)) for processor in node.processors}
+    users = Counter(processor for processor in taken if processor in left)
+    busy = Counter(left[processor].core for processor in users.elements())
+    chosen, sockets = [], set[int]()
+
+    def cost(processor: int) -> tuple[int, ...]:
+        seat = left[processor]
+        return users[processor], busy[seat.core], seat.is_slow, seat.socket not in sockets
+
+    for _ in range(count):
+        chosen.append(best := min(left, key=cost))
+        busy[left[best].core] += 1
+        sockets.add(left.pop(best).socket)
+    return tuple(sorted(chosen))
 
 
 def parse_processors(text: str) -> tuple[int, ...]:

@@ -133,9 +133,15 @@ def _attached(changes: Mapping[str, str]) -> set[str]:
 
 
 def grown_size(key: str, old_bytes: int, size: str) -> int:
-    """Returns a drive's new size for ``32G`` or ``+4G``. Raises ``GuestError`` if it shrinks."""
+    """Returns a drive's new size for ``32G`` or ``+4G``. Raises ``GuestError`` if it shrinks.
+
+    A changed size is a multiple of 4 KiB. On a disk with such sectors, a running QEMU can use no other.
+    """
     new_bytes = -(-parse_size(size.removeprefix("+")) // 1024) * 1024
     new_bytes += old_bytes if size.startswith("+") else 0
+    rounded = new_bytes + -new_bytes % 4096
+    if new_bytes > old_bytes or rounded == old_bytes:
+        return rounded
     if new_bytes < old_bytes:
         sizes = f"{render_size(old_bytes)} to {render_size(new_bytes)}"
         raise GuestError(f"shrinking disks is not supported: {key} would go from {sizes}")

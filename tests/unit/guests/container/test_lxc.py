@@ -138,8 +138,8 @@ def test_a_crash_is_told_from_an_orderly_end(end: str, crash: str) -> None:
 
 
 def test_a_container_gets_the_least_used_processors() -> None:
-    assert limits.choose_processors(2, NODE, [0, 1, 1, 3]) == (0, 2)
-    assert [limits.choose_processors(count, NODE, []) for count in (0, 4, 9)] == [(), (), ()]
+    assert limits.choose_processors(2, NODE, [0, 1, 1, 3], {}) == (0, 2)
+    assert [limits.choose_processors(count, NODE, [], {}) for count in (0, 4, 9)] == [(), (), ()]
     assert limits.parse_processors("0-2,5\n") == (0, 1, 2, 5)
 
 
@@ -337,3 +337,28 @@ def test_only_a_new_volume_takes_after_its_folder(
     os.close(covered)
     assert (volume.stat().st_mode & 0o777, sorted(each.name for each in volume.iterdir())) == (mode, left)
     assert hides_files == (mode == 0o710)
+
+
+@pytest.mark.parametrize(
+    ("cores", "sockets", "slow", "expected"),
+    [
+        ("0-1 0-1 2-3 2-3 4 5", "0-5 " * 6, "4-5", [(0, 2), (4, 5), (1, 3)]),
+        ("0,2 1,3 0,2 1,3", "0-3 " * 4, "", [(0, 1), (2, 3)]),
+        ("0 1 2 3", "0,2 1,3 0,2 1,3", "", [(0, 2), (1, 3)]),
+        ("0 1 2 3", "0-3 " * 4, "1-2", [(0, 3), (1, 2)]),
+    ],
+)
+def test_containers_get_whole_and_fast_cores_of_one_socket_first(tmp_path, cores, sockets, slow, expected):
+    count = len(cores.split())
+    files = {"cpu_atom/cpus": slow, "system/cpu/online": f"0-{count - 1}"}
+    for name, lists in (("core", cores), ("package", sockets)):
+        files |= {
+            f"system/cpu/cpu{n}/topology/{name}_cpus_list": text for n, text in enumerate(lists.split())
+        }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    node, taken = limits.Node(frozenset(limits.FILES), tuple(range(count)), True), []
+    for wanted in expected:
+        assert limits.choose_processors(2, node, taken, host.read_seats(tmp_path)) == wanted
+        taken += wanted
