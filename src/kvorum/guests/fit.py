@@ -59,6 +59,8 @@ class Code(StrEnum):
     """A drive that is a file or a device of the node, outside of any storage."""
     ACCELERATOR = "accelerator"
     PROCESSOR = "processor"
+    VENDOR = "processor-vendor"
+    """A live migration between processors of two vendors."""
     VERSION = "version"
     """The node's version of Kvorum."""
     QEMU = "qemu"
@@ -104,6 +106,11 @@ class Verdict:
     def obstacle(self) -> str:
         """The first obstacle as a sentence, or ""."""
         return self.obstacles[0].sentence if self.obstacles else ""
+
+    @property
+    def changes_vendor(self) -> bool:
+        """Whether the running guest would get a processor of another vendor."""
+        return any(found.code is Code.VENDOR for found in self.warnings)
 
     @property
     def is_emulated(self) -> bool:
@@ -198,6 +205,8 @@ class Run:
     """What the guest needs of a processor under KVM; ``None`` if that is unknown."""
     machine: str = ""
     qemu_version: str = ""
+    vendor: str = ""
+    """The vendor of the processor on which the guest runs; empty if it is unknown."""
 
 
 class Findings:

@@ -20,11 +20,18 @@ class Processor(msgspec.Struct, frozen=True):
     """The features, by QEMU's names, such as ``avx2``."""
     address_bits: int = DEFAULT_ADDRESS_BITS
     """The width of physical addresses."""
+    vendor: str = ""
+    """A node's vendor, such as ``GenuineIntel``; empty if it is unknown."""
 
 
 def expansion_arguments(model: str) -> dict[str, object]:
     """Returns the arguments of ``EXPANSION``. A guest's QEMU includes the flags of its ``-cpu`` argument."""
     return {"type": "static", "model": {"name": model}}
+
+
+def expanded_vendor(result: Mapping[str, Any]) -> str:
+    """Returns the vendor in a result of ``EXPANSION``."""
+    return str(result["model"]["props"].get("vendor", "")).strip()
 
 
 def expanded_features(result: Mapping[str, Any]) -> frozenset[str]:

@@ -375,14 +375,16 @@ class Board:
         score = self._score(sid) if fits else self._overcommitted_bytes
         return min(candidates, key=self._order(sid, score, prefers_current and status.running), default=None)
 
-    def targets(self, sid: str, cost: Callable[[str], object], among: Iterable[str]) -> Iterator[str]:
+    def targets(
+        self, sid: str, cost: Callable[[str], object], among: Iterable[str], *, live: bool = False
+    ) -> Iterator[str]:
         """Yields the nodes of ``among`` that may run a guest, in the order of ``choose``.
 
         ``cost`` stands for a node's load, and must be sortable. Nodes without enough memory come last.
         """
         ranks, left = self.ranks(sid), frozenset(among)
         while candidates := self._candidates(sid, _within(ranks, left), "", ())[0]:
-            yield from sorted(candidates, key=self._order(sid, cost, False))
+            yield from sorted(candidates, key=self._order(sid, cost, live))
             left -= candidates
 
     def _candidates(
@@ -404,7 +406,7 @@ class Board:
         """Returns the sort key for equal candidates. ``live`` says that the guest would migrate."""
         fit = self.fit(sid)
         worse = fit.emulated | fit.not_live if live else fit.emulated
-        return lambda node: (node in worse, cost(node), node)
+        return lambda node: (node in worse, live and node in fit.other_vendor, cost(node), node)
 
     def _with_free_memory(
         self,

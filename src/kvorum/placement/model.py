@@ -32,6 +32,8 @@ class Fit:
     """Why the running guest can't migrate to any node, as a sentence; empty if it can."""
     refusals: Mapping[str, str] = field(default_factory=dict)
     """The nodes of ``not_live`` that certainly refuse the migration, each with a sentence that says why."""
+    other_vendor: frozenset[str] = frozenset()
+    """The nodes whose processor has another vendor, so that a live migration may crash the guest."""
 
 
 @dataclass(frozen=True, slots=True)

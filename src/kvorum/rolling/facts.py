@@ -30,6 +30,8 @@ class GuestReport(msgspec.Struct, frozen=True):
     local: Mapping[str, int] = {}
     """The bytes of the guest's disks on each local storage. Only a full report has them."""
     is_container: bool = False
+    other_vendor: tuple[str, ...] = ()
+    """The nodes whose processor has another vendor. Only a full report has them."""
 
 
 class Packages(msgspec.Struct, frozen=True):

@@ -49,6 +49,7 @@ class Placement:
     must_run: bool = False
     """Whether the other nodes would lose quorum if the guest went off with its node."""
     is_container: bool = False
+    changes_vendor: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,7 +229,8 @@ def place(
             reason = f"it runs the QDevice, so it must not be shut down; {placement.reason}"
             placement = replace(placement, reason=reason, must_run=True)
         room.take(guest, placement.target)
-        placements.append(replace(placement, is_container=guest.is_container))
+        changes_vendor = placement.target in guest.other_vendor
+        placements.append(replace(placement, is_container=guest.is_container, changes_vendor=changes_vendor))
     return tuple(sorted(placements, key=lambda placement: placement.vmid))
 
 
@@ -255,7 +257,11 @@ class _Room:
         )
         closed = {name: f"{name} is in maintenance" for name in cluster.ha.maintenance}
         guests = (
-            Tenant(str(guest.vmid), size=Usage(0, guest.memory), fit=Fit({**guest.obstacles, **closed}))
+            Tenant(
+                str(guest.vmid),
+                size=Usage(0, guest.memory),
+                fit=Fit({**guest.obstacles, **closed}, other_vendor=frozenset(guest.other_vendor)),
+            )
             for guest in cluster.reports[node].guests
         )
         # Only HA's guests have rules, and HA's own board has applied them.
@@ -299,7 +305,7 @@ def _choose(room: _Room, guest: GuestReport, updated: Collection[str], planned: 
         free = room.board.free_memory(name)
         return name != planned, bool(room.copies(guest, name)), name not in updated, -free
 
-    for name in room.board.targets(str(guest.vmid), cost, room.board.nodes):
+    for name in room.board.targets(str(guest.vmid), cost, room.board.nodes, live=True):
         if not room.obstacle(guest, name):
             return Placement(guest.vmid, False, name, copied=sum(room.copies(guest, name).values()))
     reasons = (room.obstacle(guest, name).rstrip(".") for name in sorted(room.board.nodes, key=cost))
@@ -368,6 +374,13 @@ def _warnings(cluster: Cluster, plan: Plan) -> Iterator[Finding]:
             guests = named(vmids, vmids)
             message = f"The update restarts {guests} twice: to leave {name}, and to return."
             yield Finding("containers-restart", message, values={"node": name, "guests": guests})
+        if not node.skipped and (crossing := [guest.vmid for guest in node.guests if guest.changes_vendor]):
+            guests = named_vms(crossing)
+            message = (
+                f"{guests} would migrate from {name} to a processor of another vendor, and may crash. To be "
+                f"safe, shut down {guests} first."
+            )
+            yield Finding("other-vendor", message, values={"node": name, "guests": guests})
         if not node.skipped and name in cluster.ha.maintenance:
             yield Finding("in-maintenance", f"{name} is in maintenance, and stays so.", values={"node": name})
         if plan.options.reboot is Reboot.NEVER and (

@@ -43,7 +43,8 @@ class VmNeeds(Needs):
     def run_on(self, offer: Offer) -> Run:
         """Only QEMU knows what a VM needs of a processor. With the CPU type ``host``, it is the node's."""
         accelerator = offer.accelerator if self._config.flag("kvm", True) else "tcg"
-        return Run(accelerator, processor=offer.processor if cpu.follows_host(self._cpu.type) else None)
+        needed = offer.processor if cpu.follows_host(self._cpu.type) else None
+        return Run(accelerator, processor=needed, vendor=offer.processor.vendor)
 
     def _resolved_cpu(self, found: Findings, wanted: Cpu, failures: list[Finding]) -> Cpu | None:
         """Returns the CPU that the guest gets, or ``None`` if the node may lack its custom model."""
@@ -109,6 +110,12 @@ class VmNeeds(Needs):
             found.obstacles.append(Finding(Code.DEVICE, message, f"remove it first, or {_SHUT_DOWN}", key))
         if run.accelerator == "kvm":
             self._check_processor(found, run.processor)
+            if run.vendor and (other := node.offer.processor.vendor) not in ("", run.vendor):
+                message = (
+                    f"node '{node.name}' has a processor of another vendor ({other}, not {run.vendor}), on "
+                    "which the running VM may crash"
+                )
+                found.warnings.append(Finding(Code.VENDOR, message, f"choose another node, or {_SHUT_DOWN}"))
         if node.machine_types is None:
             found.not_known(Code.QEMU, "has a QEMU that can take the VM", "the migration checks that")
         elif run.machine not in node.machine_types:

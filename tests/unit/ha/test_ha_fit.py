@@ -342,3 +342,25 @@ async def test_the_kept_answers_are_those_of_a_fresh_look_at_each_node(
             patch.setattr(Demands, "profile", lambda self, name, offer, storages: name)
             fresh = GuestFacts(cluster).resources()[SID].fit
         assert facts.resources()[SID].fit == fresh
+
+
+@pytest.mark.parametrize(
+    ("vendors", "settings", "target", "warns"),
+    [
+        ("ABA", "", "n3", False),
+        ("ABB", "", "n2", True),
+        ("A A", "", "n2", False),
+        ("ABB", "kvm: 0\n", "n2", False),
+    ],
+)
+async def test_a_maintenance_keeps_the_processors_vendor_if_it_can(vendors, settings, target, warns) -> None:
+    cluster = Cluster()
+    offered = (Offer("kvm", processor=Processor(V3, vendor=vendor.strip())) for vendor in vendors)
+    await cluster.set_up(SHARED + settings, dict(zip(NODES, offered, strict=True)))
+    outlook = next(each for each in Prospects(cluster).outlooks() if each.node == "n1")
+    assert (outlook.moves[SID], outlook.target(SID), SID in outlook.changes_vendor) == ("n2", target, warns)
+    status = Status(State.STARTED, "n1", seen=True, running=True)
+    nodes = {name: Node(name) for name in NODES} | {"n1": Node("n1", mode=Mode.MAINTENANCE)}
+    facts = Facts(nodes, cluster.crm._facts.resources(), changes.read(cluster).constraints(tuple(NODES)))
+    record = ManagerStatus({SID: status}, dict.fromkeys(NODES, NodeState.ONLINE))
+    assert decide(record, facts).status.resources[SID].target == target

@@ -175,3 +175,13 @@ def test_the_plan_names_the_containers_that_it_restarts() -> None:
         "The update restarts CT 2 twice: to leave n2, and to return."
     ]
     assert named_vms([1, 2, 3], cluster.containers) == "VM 1, 3 and CT 2"
+
+
+@pytest.mark.parametrize(("others", "target"), [(("n2",), "n3"), (("n3",), "n2"), (("n2", "n3"), "n2")])
+def test_a_guest_keeps_its_processors_vendor_or_the_plan_warns(others: tuple[str, ...], target: str) -> None:
+    cluster = World.of(3, {1: Vm("n1")}).cluster()
+    report = cluster.reports["n1"]
+    report = structs.replace(report, guests=(structs.replace(report.guests[0], other_vendor=others),))
+    plan = make_plan(replace(cluster, reports={**cluster.reports, "n1": report}), Options(), last="n1")
+    assert targets(plan) == {1: target}
+    assert [one.code for one in plan.warnings] == ["other-vendor"] * (target in others)

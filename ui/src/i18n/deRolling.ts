@@ -109,6 +109,8 @@ export const deRemarks: Readonly<Record<string, string>> = {
   overload: "HA würde VM {vmid} auf einen Knoten mit zu wenig freiem Arbeitsspeicher verschieben.",
   "kernel-incomplete": "Das Update startet {node} in diesem Zustand nicht neu: {reason}",
   "in-maintenance": "{node} ist im Wartungsmodus und bleibt es.",
+  "other-vendor":
+    "Von {node} auf einen Prozessor eines anderen Herstellers migriert: {guests}. Das kann zum Absturz führen; Herunterfahren ist sicherer.",
   "reboot-left": "{node} braucht danach noch einen Neustart.",
   storage: "Das Update wird auf einen Storage warten: {reason}",
   versions:

@@ -18,6 +18,8 @@ const en = {
     snippet: "{node} lacks the file {value} ({key}). Copy it there, or keep it on a shared storage.",
     device: "{key} is a device of the VM's node. Remove the device, or shut the VM down.",
     "linked-clone": "The linked clone {value} ({key}) becomes a full copy, which takes more space.",
+    "processor-vendor":
+      "{node} has a processor of another vendor, so the VM may crash. Choose another node, or shut it down.",
     "unlisted-snapshot": `Snapshots of {key} – ${SERVERS}`,
     "unreferenced-volume": "{value} stays behind, because it is not one of the VM's disks.",
     "foreign-volume": `Disk of another VM – ${SERVERS}`,
@@ -52,6 +54,8 @@ const de: typeof en = {
       "Auf {node} fehlt die Datei {value} ({key}). Kopieren Sie sie dorthin oder auf ein gemeinsames Storage.",
     device: "{key} ist ein Gerät des jetzigen Knotens. Entfernen Sie es, oder fahren Sie die VM herunter.",
     "linked-clone": "Der verknüpfte Klon {value} ({key}) wird zu einer vollen Kopie und braucht mehr Platz.",
+    "processor-vendor":
+      "{node} hat einen Prozessor eines anderen Herstellers, sodass die VM abstürzen kann. Wählen Sie einen anderen Knoten, oder fahren Sie die VM herunter.",
     "unlisted-snapshot": `{value} ({key}) hat fremde Snapshots, die nicht mitkommen. Details: ${SERVERS}`,
     "unreferenced-volume": "{value} bleibt zurück, weil es nicht zu den Festplatten der VM gehört.",
     "foreign-volume": `Die Festplatte {value} ({key}) gehört nicht zu dieser VM. Details: ${SERVERS}`,

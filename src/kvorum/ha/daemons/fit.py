@@ -68,6 +68,7 @@ class _Answer(NamedTuple):
     live: bool
     pinned: str
     refusal: str
+    other_vendor: bool
 
 
 class FitFacts:
@@ -176,6 +177,7 @@ class FitFacts:
                 for name, answer in answers.items()
                 if answer.refusal
             },
+            frozenset(name for name, answer in answers.items() if answer.other_vendor),
         )
 
 
@@ -219,12 +221,13 @@ def _answers(
 
 
 def _judge(guest: Guest, node: Node) -> _Answer:
-    refusals = judge(guest, node, Way.LIVE).obstacles
+    migration = judge(guest, node, Way.LIVE)
+    refusals, other_vendor = migration.obstacles, migration.changes_vendor
     pinned = next((found.sentence for found in refusals if found.code in ON_EVERY_NODE), "")
     live = all(found.code in ON_EVERY_NODE for found in refusals)
     uncertain = ON_EVERY_NODE | _GUESSED
     refusal = next((found.sentence for found in refusals if found.code not in uncertain), "")
-    if guest.local_disks and not node.replica:
-        return _Answer(node.name, "", False, live, pinned, refusal)  # ``Resource.copies`` rules this node out
+    if guest.local_disks and not node.replica:  # ``Resource.copies`` rules this node out
+        return _Answer(node.name, "", False, live, pinned, refusal, other_vendor)
     verdict = judge(guest, node, Way.FAILOVER)
-    return _Answer(node.name, verdict.obstacle, verdict.is_emulated, live, pinned, refusal)
+    return _Answer(node.name, verdict.obstacle, verdict.is_emulated, live, pinned, refusal, other_vendor)

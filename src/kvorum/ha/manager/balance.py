@@ -104,7 +104,9 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
             round.statuses[sid].refused_revision == round.resources[sid].revision for sid in bundle
         ):
             continue
-        unfit = {node for fit in fits for node in (*fit.obstacles, *fit.not_live, *fit.emulated)}
+        unfit = {
+            node for fit in fits for node in (*fit.obstacles, *fit.not_live, *fit.emulated, *fit.other_vendor)
+        }
         for target in ranks[0].intersection(*disk_nodes) - board.forbidden_nodes(leader) - unfit:
             if loads[target] >= mean or not board.fits(leader, target):
                 continue

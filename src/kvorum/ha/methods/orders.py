@@ -136,6 +136,7 @@ async def maintenance(ctx: Context, p: Maintenance) -> None:
     if p.enable:
         require_armed(ctx.store, f"begin the maintenance of node '{p.node}'")
         ctx.warnings.extend(_staying(ctx.service(Prospects), p.node))
+        ctx.warnings.extend(_changing_vendor(ctx.service(Prospects), p.node))
     await queue_order(ctx.store, MaintenanceOrder(p.node, p.enable), who=ctx.identity.name)
 
 
@@ -178,6 +179,17 @@ def _staying(prospects: Prospects, node: str) -> list[str]:
         if outlook.node == node
         for sid in sorted({*outlook.shortages, *outlook.immovable, *outlook.last_resorts})
         if (reason := outlook.stays(sid))
+    ]
+
+
+def _changing_vendor(prospects: Prospects, node: str) -> list[str]:
+    return [
+        f"{sid} migrates to {outlook.target(sid)}, whose processor has another vendor. Restart it there if "
+        "it hangs."
+        for outlook in prospects.outlooks()
+        if outlook.node == node
+        for sid in sorted(outlook.changes_vendor)
+        if not outlook.stays(sid)
     ]
 
 

@@ -63,6 +63,8 @@ class Outlook:
     """Maps each started resource that only a node in maintenance could run to that node."""
     migrations: Mapping[str, str] = field(default_factory=dict)
     """Maps each started resource to the target of a migration, if a failover could not use that node."""
+    changes_vendor: frozenset[str] = frozenset()
+    """The started resources that a maintenance would migrate to a processor of another vendor."""
 
     def target(self, sid: str) -> str:
         """Returns the node to which a maintenance would move a started resource, unless it ``stays``."""
@@ -125,7 +127,7 @@ def _outlook(
 ) -> Outlook:
     whole, board = board, board.without(node)
     shortages, left_behind = dict[str, Finding](), dict[str, Finding]()
-    moves, immovable, last_resorts, migrations = {}, {}, {}, {}
+    moves, immovable, last_resorts, migrations = {}, {}, {}, dict[str, str]()
     for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
         if (
@@ -150,6 +152,9 @@ def _outlook(
                 migrations[sid] = other
             elif spare := used.choose(sid, recovering, Prefer.BEST):
                 last_resorts[sid] = spare
+        if runs and migrations.get(sid, target) in resource.fit.other_vendor:
+            live = replace(recovering, running=True)
+            migrations[sid] = board.choose(sid, live, Prefer.CURRENT) or ""
         if runs and (reason := whole.immovable(sid, node)):
             immovable[sid] = reason
         if runs and target is not None and (reason := refusal(sid, target)):
@@ -159,7 +164,8 @@ def _outlook(
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
-    return Outlook(node, moves, shortages, left_behind, immovable, last_resorts, migrations)
+    crossing = frozenset(sid for sid, to in migrations.items() if to in board.fit(sid).other_vendor)
+    return Outlook(node, moves, shortages, left_behind, immovable, last_resorts, migrations, crossing)
 
 
 def _relocation(board: Board, resource: Resource, first: str, refusal: Refusal) -> str | None:

@@ -83,8 +83,8 @@ async def verdicts(
 def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:
     run = None
     if (running := manager.vm(config.vmid)) is not None:
-        record = running.record
-        run = Run(record.accelerator, record.cpu, needed, record.machine, record.version)
+        record, vendor = running.record, manager.starter.facts.processor.vendor
+        run = Run(record.accelerator, record.cpu, needed, record.machine, record.version, vendor)
     elif manager.running(config.vmid) is not None:
         run = Run("")
     return Guest(config, manager.store.node, {entry.id: entry for entry in storages.config().entries}, run)

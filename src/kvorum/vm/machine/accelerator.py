@@ -18,11 +18,18 @@ from pathlib import Path
 
 import msgspec
 
+import kvorum
 from kvorum.core import lenient, programs
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import StartFailed
 from kvorum.core.programs import DEVNULL
-from kvorum.guests.processor import EXPANSION, Processor, expanded_features, expansion_arguments
+from kvorum.guests.processor import (
+    EXPANSION,
+    Processor,
+    expanded_features,
+    expanded_vendor,
+    expansion_arguments,
+)
 from kvorum.qemu import kvm_host
 from kvorum.qemu.inquiry import ask
 
@@ -77,7 +84,7 @@ class KvmTest:
             return Accelerator("tcg", obstacle.message, obstacle.remedy, cause=obstacle.code)
         async with self._lock:
             boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
-            version += f":{kvm_host.device_identity()}"
+            version += f":{kvm_host.device_identity()}:{kvorum.__version__}"
             cached = await asyncio.to_thread(lenient.from_json_file, self._cache, _Cached)
             if cached and (cached.boot, cached.binary, cached.result.name) == (boot, version, "kvm"):
                 return cached.result
@@ -104,8 +111,8 @@ async def _with_processor(binary: str) -> Accelerator:
         return Accelerator(
             "tcg", f"KVM does not list the processor's features: {answers.errors}", _TEST_REMEDY
         )
-    features = expanded_features(answers.results[EXPANSION])
-    return Accelerator("kvm", processor=Processor(features, await asyncio.to_thread(kvm_host.address_bits)))
+    model, bits = answers.results[EXPANSION], await asyncio.to_thread(kvm_host.address_bits)
+    return Accelerator("kvm", processor=Processor(expanded_features(model), bits, expanded_vendor(model)))
 
 
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
