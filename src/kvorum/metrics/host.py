@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import os
-import re
-from pathlib import Path
 
 import psutil
 
+from kvorum.core import node_memory
 from kvorum.metrics.tables import Host
-
-_ARC = Path("/proc/spl/kstat/zfs/arcstats")
 
 
 def measure() -> Host:
@@ -23,16 +20,8 @@ def measure() -> Host:
             load=os.getloadavg(),
             ticks=tuple(round(each * 100) for each in seconds),
             swap=(swap.total, swap.used, swap.free),
-            arc=_arc_bytes(),
+            arc=node_memory.read().zfs_cache,
             nics=tuple((name, nic.bytes_recv, nic.bytes_sent) for name, nic in nics.items()),
         )
     except OSError:
         return Host()
-
-
-def _arc_bytes() -> int | None:
-    try:
-        size = re.search(r"^size +\d+ +(\d+)$", _ARC.read_text(), re.MULTILINE)
-    except OSError:
-        return None
-    return int(size[1]) if size else None

@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 
 import kvorum
-from kvorum.core import features
+from kvorum.core import features, node_memory
 from kvorum.node.record import NodeRecord
 
 _EFI = Path("/sys/firmware/efi")
@@ -32,12 +32,12 @@ class Sampler:
     def sample(self) -> NodeRecord:
         """Measure now, and store the result as ``record``."""
         times = psutil.cpu_times()
-        memory = psutil.virtual_memory()
+        memory = node_memory.read()
         root = os.statvfs("/")
         self.record = NodeRecord(
             cpu=cpu_fraction(_busy_and_total(self._times), _busy_and_total(times)),
             maxcpu=psutil.cpu_count() or 1,
-            mem=memory.total - memory.available,
+            mem=memory.used,
             maxmem=memory.total,
             disk=(root.f_blocks - root.f_bfree) * root.f_frsize,
             maxdisk=root.f_blocks * root.f_frsize,
@@ -73,7 +73,7 @@ def status(record: NodeRecord) -> dict[str, object]:
 
     The CPU usage and the uptime come from ``record``. Memory, swap and disk usage are measured now.
     """
-    memory, swap, root, uname = psutil.virtual_memory(), psutil.swap_memory(), os.statvfs("/"), os.uname()
+    memory, swap, root, uname = node_memory.read(), psutil.swap_memory(), os.statvfs("/"), os.uname()
     size, free, available = (n * root.f_frsize for n in (root.f_blocks, root.f_bfree, root.f_bavail))
     threads = psutil.cpu_count() or 1
     return {
@@ -104,8 +104,8 @@ def status(record: NodeRecord) -> dict[str, object]:
         },
         "memory": {
             "total": memory.total,
-            "used": memory.total - memory.available,
-            "free": memory.free,
+            "used": memory.used,
+            "free": memory.untouched,
             "available": memory.available,
         },
         "swap": {"total": swap.total, "used": swap.used, "free": swap.free},

@@ -23,6 +23,8 @@ from kvorum.network.taps import has_tag
 from kvorum.network.tools import Tools, lacks
 
 CHECK = "network"
+_PATTERNS = frozenset({"all", "regex", "glob"})
+"""The words with which a list of ports has patterns instead of names."""
 
 
 async def find(
@@ -107,6 +109,7 @@ def problems_of(
                 "stop these VMs, and turn 'VLAN aware' off; their tags then work without further settings.",
                 {"node": node, "bridge": bridge},
             )
+    yield from _problems_of_bonds(node, file, running)
     if tools.program:
         yield from _problems_of_file(node, file, tools, running, configured)
 
@@ -141,6 +144,23 @@ def _keeps_vlans_on_node(ports: list[Link]) -> bool:
     return any(map(has_tag, ports))
 
 
+def _problems_of_bonds(node: str, file: Interfaces, running: Running) -> Iterator[Problem]:
+    """A card that has vanished is only in the file."""
+    for bond in sorted(name for name, link in running.links.items() if link.kind == "bond" and link.up):
+        cards = {name: link.carrier for name, link in running.links.items() if running.master(name) == bond}
+        named = member_devices(options_of(file, bond)) if bond in file.names() else []
+        wanted = {*cards, *(named if _PATTERNS.isdisjoint(named) else ())}
+        if dead := ", ".join(sorted(name for name in wanted if not cards.get(name))):
+            yield Problem(
+                "bond-card-down",
+                Severity.WARNING if any(cards.values()) else Severity.ERROR,
+                Object.node(node),
+                f"The bond {bond} on node {node} has no link on {dead}.",
+                f"Check the card, the cable and the switch of {dead}.",
+                {"node": node, "bond": bond, "ports": dead},
+            )
+
+
 def _problems_of_file(
     node: str, file: Interfaces, tools: Tools, running: Running, bridges: list[str]
 ) -> Iterator[Problem]:
@@ -155,7 +175,7 @@ def _problems_of_file(
         )
     for bridge in filter(file.automatic, bridges):
         ports = member_devices(options_of(file, bridge))
-        if {"all", "regex", "glob"}.intersection(ports):  # patterns instead of names
+        if _PATTERNS.intersection(ports):
             continue
         for port in ports:
             if running.master(port) != bridge:

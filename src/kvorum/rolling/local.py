@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 
-import psutil
-
 from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.core import node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.fit import local_disks
@@ -99,7 +97,7 @@ class LocalNode:
         is_installing = await self.packages.is_installing()
         vmids = sorted({*self._manager.registry.vmids(), *self.running()})
         guests = [await self._guest(vmid, full=full) for vmid in vmids]
-        memory = await asyncio.to_thread(psutil.virtual_memory)
+        memory = node_memory.read()
         return NodeReport(
             self.host.boot_id(),
             memory.total,
@@ -118,6 +116,7 @@ class LocalNode:
         manager, guest, memory, lock = self._manager, self._manager.running(vmid), 0, ""
         obstacles: Mapping[str, str] = {}
         local: dict[str, int] = {}
+        other_vendor: tuple[str, ...] = ()
         with contextlib.suppress(KvorumError):
             lock = manager.registry.lock(vmid)
         is_container = manager.type_of(vmid) is GuestType.CONTAINER
@@ -128,6 +127,7 @@ class LocalNode:
                 memory = record.mem or record.maxmem
                 judged = await verdicts(manager, self._storages, config, others)
                 obstacles = {node: str(one.obstacles[0]) for node, one in judged.items() if one.obstacles}
+                other_vendor = tuple(node for node, one in judged.items() if one.changes_vendor)
                 shared = [entry.id for entry in self._storages.config().entries if entry.shared]
                 for disk in local_disks(config, shared).values():
                     assert disk.volume is not None
@@ -135,4 +135,6 @@ class LocalNode:
             except KvorumError as error:
                 obstacles = dict.fromkeys(others, str(error))
         is_busy = manager.gate.busy(vmid) is not None or (guest is not None and guest.is_incoming)
-        return GuestReport(vmid, guest is not None, memory, lock, is_busy, obstacles, local, is_container)
+        return GuestReport(
+            vmid, guest is not None, memory, lock, is_busy, obstacles, local, is_container, other_vendor
+        )

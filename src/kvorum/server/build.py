@@ -557,7 +557,8 @@ def _disk_health(base: Base) -> None:
     services, state, tools = base.services, base.paths.state, base.services.add(Tools, Tools())
     health = services.add(disk_health.Health, disk_health.Health(tools, state / "disk-sectors.json"))
     if base.machine.installed:
-        for name, find in (("disks", health.disk_problems), ("zfs-pools", health.pool_problems)):
+        finders = health.disk_problems, health.pool_problems, health.kernel_problems
+        for name, find in zip(("disks", "zfs-pools", "disk-faults"), finders, strict=True):
             services.checks.add(name, partial(find, base.store.node), every_s=disk_health.CHECK_EVERY_S)
 
 

@@ -104,3 +104,20 @@ async def test_the_check_parses_an_unchanged_configuration_only_once(
     for _ in range(2):
         assert "guest-bridge-missing" in [problem.code for problem in await check.find()]
     assert parse.call_count == 1
+
+
+@pytest.mark.parametrize(
+    ("carriers", "expected"),
+    [
+        ((True, True), []),
+        ((True, False), [("warning", "eth1")]),
+        ((True,), [("warning", "eth1")]),
+        ((False, False), [("error", "eth0, eth1")]),
+    ],
+)
+def test_a_bond_names_its_dead_and_missing_cards(carriers, expected) -> None:
+    cards = [Link(20 + n, f"eth{n}", master=19, carrier=carrier) for n, carrier in enumerate(carriers)]
+    found = problems(
+        "iface bond0 inet manual\n\tbond-slaves eth0 eth1\n", [Link(19, "bond0", "bond"), *cards]
+    )
+    assert [(p.severity, p.values["ports"]) for p in found if p.code == "bond-card-down"] == expected

@@ -11,7 +11,7 @@ import pytest
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.node.disks.tools import DiskError, Tools
-from kvorum.node.setup.packages import CONTRIB, Packages
+from kvorum.node.setup.packages import CONTRIB, ZFS_OPTIONS, Packages
 from kvorum.node.setup.survey import has_zfs
 from kvorum.node.updates.apt import Apt
 
@@ -60,7 +60,7 @@ async def test_zfs_gets_contrib_only_where_debian_lacks_it(tmp_path: Path) -> No
         "Signed-By: /usr/share/keyrings/debian.gpg\n"
     )
     *_, update, install = host.tools.commands
-    assert update.endswith(" update") and install.endswith("-amd64 zfs-dkms zfsutils-linux")
+    assert update.endswith(" update") and install.endswith("-amd64 zfs-dkms zfsutils-linux zfs-zed")
     assert "secret" not in install and not list(tmp_path.glob("*.env"))
 
 
@@ -94,3 +94,29 @@ async def test_zfs_without_its_module_still_has_to_be_installed(working: str, ex
         return ""
 
     assert await has_zfs(SimpleNamespace(run=run)) == expected
+
+
+@pytest.mark.parametrize(
+    ("gib", "present", "options", "limit_mib"),
+    [
+        (10, "0", "# options zfs zfs_arc_max=1", 1024),
+        (256, "0", "", 16384),
+        (1500, "0", "", 51200),
+        (10, "0", "options zfs zfs_arc_max=0", 0),
+        (10, "99", "", 0),
+    ],
+)
+async def test_the_cache_of_zfs_gets_a_limit_unless_it_has_one(tmp_path, gib, present, options, limit_mib):
+    parameter = "sys/module/zfs/parameters/zfs_arc_max"
+    files = {
+        "proc/meminfo": f"MemTotal: {gib << 20} kB",
+        parameter: present,
+        "etc/modprobe.d/a.conf": options,
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    await packages(tmp_path).load_zfs(DaemonLog())
+    assert int((tmp_path / parameter).read_text()) == (limit_mib << 20 or int(present))
+    written = [file.read_text() for file in tmp_path.glob(ZFS_OPTIONS)]
+    assert written == [f"options zfs zfs_arc_max={limit_mib << 20}\n"] * bool(limit_mib)

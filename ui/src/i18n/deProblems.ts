@@ -107,6 +107,20 @@ export const deProblems: Shape<typeof enProblems> = {
       "Datenträger {disk} von Knoten {node} hat {percent} % seiner Lebensdauer verbraucht.|Prüfen Sie Ihre Backups, und tauschen Sie den Datenträger aus.",
     "disk-health-unknown":
       "Knoten {node} kann den Zustand seiner Datenträger nicht lesen. Ein Defekt bleibt unbemerkt.|Führen Sie „apt install smartmontools“ auf {node} aus.",
+    "disk-array-degraded":
+      "Das RAID {array} von Knoten {node} hat einen Datenträger verloren.|Führen Sie „mdadm --detail {array}“ auf {node} aus, und ersetzen Sie den defekten oder fehlenden Datenträger.",
+    "disk-array-rebuilding":
+      "Das RAID {array} von Knoten {node} wird wiederhergestellt.|Entfernen Sie bis zum Ende keinen Datenträger. /proc/mdstat zeigt den Fortschritt.",
+    "disk-btrfs-errors":
+      "Das btrfs auf {device} von Knoten {node} hat einen fehlerhaften Datenträger: {signs}.|Führen Sie „btrfs device stats“ mit dem Einhängepunkt aus, und tauschen Sie den genannten Datenträger. Nach einem fehlerfreien Scrub beendet die Option --reset diesen Eintrag.",
+    "disk-pool-data-lost":
+      "Der ZFS-Pool {pool} auf Knoten {node} hat beschädigte Daten, die er nicht reparieren kann.|Führen Sie „zpool status -v {pool}“ auf {node} aus, und stellen Sie das Genannte aus einem Backup wieder her.",
+    "disk-pool-errors":
+      "Ein Datenträger des ZFS-Pools {pool} auf Knoten {node} hatte Fehler.|Führen Sie „zpool status {pool}“ auf {node} aus, und prüfen oder tauschen Sie den genannten Datenträger. Führen Sie dann „zpool clear {pool}“ aus.",
+    "file-system-read-only":
+      "Das Dateisystem {path} von Knoten {node} lässt sich nicht mehr beschreiben.|Suchen Sie mit „journalctl -k“ auf {node} nach einem defekten Datenträger. Sichern Sie, was Sie brauchen. Prüfen Sie dann das Dateisystem, und hängen Sie es neu ein.",
+    "bond-card-down":
+      "Der Bond {bond} auf Knoten {node} hat keine Verbindung an {ports}.|Prüfen Sie Karte, Kabel und Switch von {ports}.",
     "disk-pool-degraded":
       "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
     "node-offline":

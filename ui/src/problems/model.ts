@@ -185,7 +185,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/-package-missing$/, { node: "shell" }],
   [/^backup-/, { guest: "backup", datacenter: "backups" }],
   [/replica|^guest-disk-failed$/, { guest: "replication", datacenter: "replication" }],
-  [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
+  [/bridge|^bond-|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
   [/^ha-error$/, { guest: "tasks" }],
   [/^(ha-waiting|guest-crashed|guest-io-error|container-writes-lost)$/, { guest: "summary" }],

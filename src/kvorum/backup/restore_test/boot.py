@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import msgspec
-import psutil
 
 from kvorum.backup.errors import BackupError
 from kvorum.core import durable
@@ -41,11 +40,6 @@ LEAST_READ_BYTES = 4 << 20
 A boot loader that finds no operating system reads less than this, and every kernel is larger.
 """
 _POLL_EVERY_S = 1.0
-
-
-def free_memory() -> int:
-    """Returns this node's available memory in bytes."""
-    return int(psutil.virtual_memory().available)
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):

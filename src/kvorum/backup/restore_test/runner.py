@@ -14,6 +14,7 @@ from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot, containers
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory_shortage
 from kvorum.backup.worker.jobs import Archive
+from kvorum.core import node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
@@ -42,7 +43,7 @@ class RestoreTests:
         restores: Restores,
         removal: Removal,
         directory: Path,
-        free_memory: Callable[[], int] = boot.free_memory,
+        free_memory: Callable[[], int] = node_memory.available,
     ) -> None:
         self._storages = storages
         self._restores = restores

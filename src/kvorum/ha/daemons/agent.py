@@ -19,7 +19,7 @@ from typing import Protocol
 import msgspec
 import psutil
 
-from kvorum.core import clock, reconciler
+from kvorum.core import clock, node_memory, reconciler
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import DiskDamaged, StorageFailed
@@ -502,4 +502,4 @@ def _stop_jobs_for_strays(
 
 
 def _capacity() -> Usage:
-    return Usage(float(psutil.cpu_count() or 1), float(psutil.virtual_memory().total))
+    return Usage(float(psutil.cpu_count() or 1), float(node_memory.read().total))

@@ -7,9 +7,7 @@ import contextlib
 import logging
 from collections.abc import Callable
 
-import psutil
-
-from kvorum.core import clock
+from kvorum.core import clock, node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.lifecycle.manager import GuestManager
@@ -26,16 +24,18 @@ CALM_ROUNDS = 6
 _DEADLINE_S = 2.0
 
 
-def node_memory() -> tuple[int, int]:
+def _used_and_total() -> tuple[int, int]:
     """Returns the node's used and total memory in MiB. What the kernel can free at once counts as unused."""
-    memory = psutil.virtual_memory()
-    return (memory.total - memory.available) >> 20, memory.total >> 20
+    memory = node_memory.read()
+    return memory.used >> 20, memory.total >> 20
 
 
 class Ballooning:
     """The automatic ballooning of one node."""
 
-    def __init__(self, manager: GuestManager, memory: Callable[[], tuple[int, int]] = node_memory) -> None:
+    def __init__(
+        self, manager: GuestManager, memory: Callable[[], tuple[int, int]] = _used_and_total
+    ) -> None:
         self._manager = manager
         self._memory = memory
         self._rounds_to_wait = 0

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from kvorum.core import clock, durable
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.node.disks import inventory, smart, zpool
+from kvorum.node.disks import faults, inventory, smart, zpool
 from kvorum.node.disks.inventory import Row
 from kvorum.node.disks.smart import Report
 from kvorum.node.disks.tools import Hangs, Missing, Tools
@@ -67,19 +68,16 @@ class Health:
         return [p for disk, report in reports if (p := judge(node, disk, report, _id(disk) in grown))]
 
     async def pool_problems(self, node: str) -> list[Problem]:
-        """Returns an entry for each ZFS pool that has lost a disk."""
-        return [
-            Problem(
-                code="disk-pool-degraded",
-                severity=Severity.ERROR,
-                object=Object.node(node),
-                message=f"The ZFS pool {pool} on node {node} is {state}.",
-                remedy=f"Run 'zpool status {pool}' on {node}, and replace the disk that it names.",
-                values={"node": node, "pool": pool, "state": state},
-            )
-            for pool, state in (await zpool.states(self._tools)).items()
-            if state != "ONLINE"
-        ]
+        """Returns an entry for each ZFS pool that has lost a disk, or has had errors."""
+        found = []
+        for pool, state in (await zpool.states(self._tools)).items():
+            status = await self._tools.run("zpool", "status", pool, check=False)
+            found += judge_pool(node, pool, state, status)
+        return found
+
+    async def kernel_problems(self, node: str) -> list[Problem]:
+        """Returns an entry for each faulty RAID array or file system."""
+        return await asyncio.to_thread(faults.find, node)
 
     def _grown(self, reports: list[tuple[Row, Report]], now: float) -> set[str]:
         """Records the reallocated sectors, and returns the disks whose count has grown lately."""
@@ -138,6 +136,38 @@ def judge(node: str, disk: Row, report: Report, has_grown: bool) -> Problem | No
             values={"node": node, "disk": name, "percent": used},
         )
     return None
+
+
+def judge_pool(node: str, pool: str, state: str, status: str) -> Iterator[Problem]:
+    """Yields the problems of a ZFS pool. ``status`` is the output of ``zpool status``."""
+    if state != "ONLINE":
+        yield Problem(
+            code="disk-pool-degraded",
+            severity=Severity.ERROR,
+            object=Object.node(node),
+            message=f"The ZFS pool {pool} on node {node} is {state}.",
+            remedy=f"Run 'zpool status {pool}' on {node}, and replace the disk that it names.",
+            values={"node": node, "pool": pool, "state": state},
+        )
+    if zpool.has_lost_data(status):
+        yield Problem(
+            code="disk-pool-data-lost",
+            severity=Severity.ERROR,
+            object=Object.node(node),
+            message=f"The ZFS pool {pool} on node {node} has damaged data that it can't repair.",
+            remedy=f"Run 'zpool status -v {pool}' on {node}, and restore what it names from a backup.",
+            values={"node": node, "pool": pool},
+        )
+    elif state == "ONLINE" and zpool.has_counted_errors(status):
+        yield Problem(
+            code="disk-pool-errors",
+            severity=Severity.WARNING,
+            object=Object.node(node),
+            message=f"A disk of the ZFS pool {pool} on node {node} has had errors.",
+            remedy=f"Run 'zpool status {pool}' on {node}, and check or replace the disk that it names. Then "
+            f"run 'zpool clear {pool}'.",
+            values={"node": node, "pool": pool},
+        )
 
 
 def _id(disk: Row) -> str:

@@ -74,6 +74,17 @@ async def states(tools: Tools) -> dict[str, str]:
     return dict(line.split("\t", 1) for line in output.splitlines() if "\t" in line)
 
 
+def has_lost_data(status: str) -> bool:
+    """Returns whether the output of ``zpool status`` tells of permanent errors."""
+    return re.search(r"^errors: \d+ data errors", status, re.MULTILINE) is not None
+
+
+def has_counted_errors(status: str) -> bool:
+    """Returns whether a device in that output has had read, write or checksum errors, such as ``1.2K``."""
+    rows = (line.split() for line in status.splitlines())
+    return any(row[1:2] == ["ONLINE"] and any(count != "0" for count in row[2:5]) for row in rows)
+
+
 def parse_status(output: str) -> dict[str, Any]:
     """Parses ``zpool status POOL`` into its paragraphs, and the tree of its devices as ``children``."""
     parts = re.split(r"^ *(\w+):", output, flags=re.MULTILINE)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import psutil
 
+from kvorum.core import node_memory
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage.statistics import StorageRecord
@@ -26,7 +27,7 @@ Only these count towards the node's traffic. Including bridges and taps would co
 
 def node_sample(record: NodeRecord) -> Sample:
     """Returns the sample for this node's database."""
-    memory, swap = psutil.virtual_memory(), psutil.swap_memory()
+    memory, swap = node_memory.read(), psutil.swap_memory()
     counters = psutil.net_io_counters(pernic=True)
     physical = [nic for name, nic in counters.items() if name.startswith(_PHYSICAL_PREFIXES)]
     return {

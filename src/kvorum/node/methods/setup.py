@@ -101,7 +101,7 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
         if pool.type not in facts.installed:
             await packages.install(pool.type, ctx.service(Updates).proxy(), log)
         if pool.type == "zfspool":
-            await packages.load_zfs()
+            await packages.load_zfs(log)
         # The new programs may show pools that have the name, and minutes may have passed.
         latest = await survey.facts()
         placement(latest, choose(propose(latest)["sources"], p.on, p.type, p.raidlevel), name)

@@ -12,9 +12,10 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.core import durable
+from kvorum.core import durable, node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import Log
+from kvorum.core.small_files import text_in, value_in
 from kvorum.node.disks.tools import CHANGE_S, DiskError, Tools
 from kvorum.node.setup.facts import StorageType
 from kvorum.node.updates import repositories
@@ -23,6 +24,8 @@ from kvorum.node.updates.output import apt_error, without_logins
 from kvorum.node.updates.repositories import Repository
 
 CONTRIB = "etc/apt/sources.list.d/kvorum-contrib.sources"
+ZFS_OPTIONS = "etc/modprobe.d/kvorum-zfs.conf"
+_ZFS = ("zfs-dkms", "zfsutils-linux", "zfs-zed")
 _LOCK_WAIT = ("-o", "DPkg::Lock::Timeout=600")
 
 
@@ -60,6 +63,25 @@ def _headers(release: str) -> list[str]:
     return [f"linux-headers-{release}", f"linux-headers{flavour[0] if flavour else '-amd64'}"]
 
 
+def zfs_cache_limit(memory_bytes: int) -> int:
+    """Returns a tenth of the memory, up to 16 GiB. ZFS ignores a limit below 64 MiB or 1/32 of the memory."""
+    return max(min(memory_bytes // 10, 16 << 30), memory_bytes // 30, 128 << 20) >> 20 << 20
+
+
+def _limit_zfs_cache(root: Path) -> int:
+    """Returns the new limit, or 0 if the kernel has no ZFS, or somebody has chosen a limit. Blocks."""
+    parameter, file = root / "sys/module/zfs/parameters/zfs_arc_max", root / ZFS_OPTIONS
+    lines = (line for each in file.parent.glob("*.conf") for line in text_in(each).splitlines())
+    if value_in(parameter) != "0" or any("zfs_arc_max" in line.partition("#")[0] for line in lines):
+        return 0
+    limit = zfs_cache_limit(node_memory.read(root).total)
+    file.parent.mkdir(exist_ok=True)
+    durable.write(file, f"options zfs zfs_arc_max={limit}\n".encode())
+    file.chmod(0o644)
+    parameter.write_text(str(limit))
+    return limit
+
+
 @dataclass(frozen=True, slots=True)
 class Packages:
     """Installs packages on the host. ``output`` is the file for apt's output."""
@@ -79,14 +101,14 @@ class Packages:
         try:
             if added:
                 await self._apt(["update"], proxy, log)
-            await self._install([*_headers(os.uname().release), "zfs-dkms", "zfsutils-linux"], proxy, log)
+            await self._install([*_headers(os.uname().release), *_ZFS], proxy, log)
         except KvorumError:
             if added:
                 await durable.in_thread(durable.remove, self.apt.root / CONTRIB)
             raise
 
-    async def load_zfs(self) -> None:
-        """Load the kernel's module, unless ZFS answers already. Raises ``KvorumError``."""
+    async def load_zfs(self, log: Log) -> None:
+        """Load the kernel's module if needed, and limit its cache. Raises ``KvorumError``."""
         try:
             await self.tools.run("zpool", "list")
         except DiskError:
@@ -97,6 +119,11 @@ class Packages:
                     f"ZFS is installed, but its module does not load ({error}); with Secure Boot, run "
                     "'mokutil --import /var/lib/dkms/mok.pub', reboot and confirm the key, then try again"
                 ) from None
+        try:
+            if limit := await durable.in_thread(_limit_zfs_cache, self.apt.root):
+                log.line(f"limiting ZFS's cache to {limit >> 20} MiB, in /{ZFS_OPTIONS}")
+        except OSError as error:
+            log.warn(f"ZFS's cache is not limited ({error.strerror}); set zfs_arc_max in /{ZFS_OPTIONS}")
 
     async def _add_contrib(self, log: Log) -> bool:
         """Returns whether the file was created."""

@@ -12,10 +12,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
-import psutil
 
 from kvorum.blocks.block_set import BLOCK_BYTES
-from kvorum.core import durable
+from kvorum.core import durable, node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, MigrationFailed
 from kvorum.core.ids import VolumeId
@@ -103,7 +102,7 @@ class Preparation:
             thin_storages=thin,
             busy=self._manager.running(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
-            memory_free_mib=psutil.virtual_memory().available >> 20,
+            memory_free_mib=node_memory.read().available >> 20,
             addresses=network.own_addresses() if request.network else (),
         )
         return problems(request, facts)

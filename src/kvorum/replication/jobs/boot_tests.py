@@ -19,7 +19,7 @@ import msgspec
 from kvorum import notifications
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, memory_shortage
-from kvorum.core import durable
+from kvorum.core import durable, node_memory
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent, read_all
@@ -104,7 +104,7 @@ class BootTests:
         replicas: Replicas,
         folder: Path,
         notify: Callable[[notifications.Event], Awaitable[None]],
-        free_memory: Callable[[], int] = boot.free_memory,
+        free_memory: Callable[[], int] = node_memory.available,
     ) -> None:
         """``notify`` reports a failed boot test. It is not called if the previous test failed too."""
         self._notify = notify

@@ -18,6 +18,7 @@ from typing import TypedDict
 
 import psutil
 
+from kvorum.core import node_memory
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.findings import Finding
 from kvorum.core.guest_errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
@@ -511,7 +512,7 @@ def _lockable_bytes(config: VmConfig) -> int:
     Behind a virtual IOMMU, the kernel counts the memory once for each device. 1 GiB is for video memory and
     firmware.
     """
-    size_bytes = psutil.virtual_memory().total if "memory" in config.hotplug else config.memory_mib << 20
+    size_bytes = node_memory.read().total if "memory" in config.hotplug else config.memory_mib << 20
     copies = sum(device.needs().pins_memory for device in devices_of(config)) if config.machine.viommu else 1
     return (size_bytes + (1 << 30)) * copies
 

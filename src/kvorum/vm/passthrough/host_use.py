@@ -20,7 +20,7 @@ from typing import TypeAlias
 
 import psutil
 
-from kvorum.core import programs
+from kvorum.core import node_memory, programs
 from kvorum.core.findings import Finding
 from kvorum.core.small_files import value_in
 from kvorum.vm.passthrough.sysfs import children
@@ -262,12 +262,8 @@ def _other_holder(name: str, path: Path) -> str:
 
 def obtainable_mib(root: Path) -> int | None:
     """Returns the most memory that the kernel can provide without ending a process, if it tells."""
-    kib = dict(line.split()[:2] for line in value_in(root / "proc/meminfo").splitlines())
-    if "MemAvailable:" not in kib:
-        return None
-    rows = (line.split() for line in value_in(root / "proc/spl/kstat/zfs/arcstats").splitlines())
-    zfs_cache = sum(int(row[2]) for row in rows if row[:1] == ["size"])
-    return (int(kib["MemAvailable:"]) + int(kib.get("SwapFree:", 0)) >> 10) + (zfs_cache >> 20)
+    memory = node_memory.read(root)
+    return (memory.available + memory.free_swap) >> 20 if memory.total else None
 
 
 def addresses() -> dict[str, str]:
