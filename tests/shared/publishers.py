@@ -31,6 +31,7 @@ HAOS = "github.com/home-assistant/operating-system/releases/download/16.3"
 NEWEST = {
     "debian": DEBIAN,
     "ubuntu": UBUNTU,
+    "ubuntu-26": UBUNTU.replace("noble", "resolute").replace("24.04", "26.04"),
     "alpine": f"{ALPINE}generic_alpine-3.22.10-x86_64-bios-cloudinit-r0.qcow2",
     "fedora": f"{FEDORA}/44/Cloud/x86_64/images/Fedora-Cloud-Base-Generic-44-1.7.x86_64.qcow2",
     "rocky": ROCKY,
@@ -76,10 +77,11 @@ class Publishers:
         folder, name = DEBIAN.rsplit("/", 1)
         sums = f"{'1' * 128}  {name.replace('cloud-', '-')}\n{sha512}  {name}\n{'2' * 128}  {name}.json\n"
         files[f"{folder}/SHA512SUMS"] = sums.encode()
-        folder, name = UBUNTU.rsplit("/", 1)
-        sums = f"{'1' * 64} *{name.replace('.img', '.vmdk')}\n{sha256} *{name}\n"
-        files[f"{folder}/SHA256SUMS"] = sums.encode()
-        files[f"{folder}/SHA256SUMS.gpg"] = self.signer.sign(sums.encode())
+        for path in (UBUNTU, NEWEST["ubuntu-26"]):
+            folder, name = path.rsplit("/", 1)
+            sums = f"{'1' * 64} *{name.replace('.img', '.vmdk')}\n{sha256} *{name}\n"
+            files[f"{folder}/SHA256SUMS"] = sums.encode()
+            files[f"{folder}/SHA256SUMS.gpg"] = self.signer.sign(sums.encode())
         name = ROCKY.rpartition("/")[2]
         files[f"{ROCKY}.CHECKSUM"] = f"# {name}: {len(image)} bytes\nSHA256 ({name}) = {sha256}\n".encode()
         files[f"{NEWEST['alpine']}.sha512"] = f"{sha512}\n".encode()

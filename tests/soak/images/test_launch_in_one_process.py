@@ -116,9 +116,9 @@ async def test_each_publishers_layout_leads_to_its_newest_image(world: World, im
     settings = await world.launch(image=image)
     assert world.server.requests[-1][0].removeprefix("objects/") == NEWEST[image]
     assert (await world.content(100)).rstrip(b"\0") == b"small"
-    assert ("no signature was checked" in world.log.text) == (image != "ubuntu")
+    assert ("no signature was checked" in world.log.text) == ("ubuntu" not in image)
     assert settings["name"] == f"{image}-100"
-    assert settings.get("ciuser") == (None if image == "haos" else image)
+    assert settings.get("ciuser") == (None if image == "haos" else image.partition("-")[0])
     assert ("efidisk0" in settings, "scsi1" in settings) == (image == "haos", image != "haos")
     assert world.cached() == [f"{image}.image", f"{image}.json"]
 

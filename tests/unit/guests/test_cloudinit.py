@@ -351,15 +351,15 @@ async def test_the_drive_is_created_and_matches_the_configuration_at_each_start(
     await change(node, {"ide2": "local:cloudinit", "ciuser": "admin"})
     assert config(node).settings["ide2"] == "local:100/vm-100-cloudinit.raw,media=cdrom,size=4M"
     await node.manager.start(100)
-    assert 'user: "admin"\n' in on_disk(node)["/user-data"]
+    assert 'user:\n  name: "admin"\n' in on_disk(node)["/user-data"]
     assert written_settings(config(node)) == {"ciuser": "admin", "name": "web"}
     await change(node, {"ciuser": "other"})
     rows = {row.pop("key"): row for row in pending_rows(config(node))}
     assert rows == {"ciuser": {"value": "admin", "pending": "other"}, "name": {"value": "web"}}
-    assert 'user: "admin"\n' in on_disk(node)["/user-data"], "not before it is asked for"
+    assert 'user:\n  name: "admin"\n' in on_disk(node)["/user-data"], "not before it is asked for"
     await node.manager.stop(100)
     await node.manager.start(100)
-    assert 'user: "other"\n' in on_disk(node)["/user-data"]
+    assert 'user:\n  name: "other"\n' in on_disk(node)["/user-data"]
 
 
 async def test_the_drive_is_regenerated_while_the_guest_runs(node: Node) -> None:
@@ -463,6 +463,22 @@ async def test_the_drive_gets_its_own_name_and_format_whatever_file_exists(
     raw = path.parent / "raw"
     command = ["qemu-img", "convert", "-U", "-f", path.suffix[1:], "-O", "raw", str(path), str(raw)]
     subprocess.run(command, check=True)
-    assert 'user: "admin"\n' in contents(raw.read_bytes())[1]["/user-data"]
+    assert 'user:\n  name: "admin"\n' in contents(raw.read_bytes())[1]["/user-data"]
     assert elsewhere.read_bytes() == b"another file"
     assert {entry.name for entry in path.parent.iterdir()} == {path.name, "raw", "elsewhere"}
+
+
+def test_a_key_that_cloud_init_has_disabled_for_root_works_and_other_options_stay() -> None:
+    refusal = r"""no-port-forwarding,command="echo 'Please login as the user \"debian\".';exit 142" """
+    own = f'from="192.0.2.1",command="uptime" {KEY}'
+    keys = quote(f"{refusal}{KEY}\n{own}", safe="")
+    cloud = Cloud.of(VmConfig.parse(100, f"citype: configdrive2\nsshkeys: {keys}\n"))
+    assert f"  - {json.dumps(KEY)}\n  - {json.dumps(own)}\n" in delivered(cloud, Resolver())["user"]
+    assert list(json.loads(meta_data(cloud, "id"))["public_keys"].values()) == [KEY, own]
+    assert "exit 142" in generated(cloud)["user"], "the instance id stays"
+
+
+def test_only_a_guest_without_dhcp_gets_name_servers_in_its_user_data() -> None:
+    for text, has_them in ((TEXT, False), (TEXT.replace("ip=dhcp,", ""), True)):
+        user = delivered(Cloud.of(VmConfig.parse(100, text)), Resolver())["user"]
+        assert ('nameservers: ["192.0.2.53", "2001:db8::53"]' in user) == has_them

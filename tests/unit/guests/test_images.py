@@ -23,7 +23,7 @@ CARD, OTHER = bytes.fromhex("bc2411000001"), bytes.fromhex("bc2411000002")
 
 def test_own_entries_add_replace_and_hide_images() -> None:
     images = catalogue.images(f"{OWN}\n{OWN.replace('own', 'debian')}\nimage: haos\n\tdisable 1\n")
-    assert list(images) == ["debian", "ubuntu", "alpine", "fedora", "rocky", "own"]
+    assert list(images) == ["debian", "ubuntu", "ubuntu-26", "alpine", "fedora", "rocky", "own"]
     assert images["debian"].source.url == "https://192.0.2.5/debian.qcow2"
 
 
@@ -135,3 +135,17 @@ async def test_the_agent_counts_only_for_the_card() -> None:
     agent = AsyncMock()
     agent.execute.side_effect = [AgentAbsent("no agent"), None, *[[*cards, card(MAC, "192.0.2.7")]] * 9]
     assert await addresses.find(MAC, None, agent, lambda: True, 60) == "192.0.2.7"
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "way"),
+    [
+        ("debian", ["sshkeys", "cipassword"], "ssh me@2001:db8::7"),
+        ("debian", ["cipassword"], "qm terminal 100"),
+        ("debian", [], ""),
+        ("haos", [], "http://[2001:db8::7]"),
+    ],
+)
+def test_a_launch_names_only_a_way_that_lets_its_owner_in(name: str, given: list[str], way: str) -> None:
+    settings = {"ciuser": "me", **dict.fromkeys(given, "x")}
+    assert plan.way_in(catalogue.find("", name), settings, 100, "2001:db8::7") == way

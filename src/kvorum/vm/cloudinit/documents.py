@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
@@ -39,6 +40,7 @@ PATHS = {
     },
 }
 """The paths of the files, by the drive's format."""
+_REFUSAL = re.compile(r"""(?:[\w-]+,)*command="echo 'Please login as the user (?:[^"\\]|\\.)*" +""")
 
 
 def generated(cloud: Cloud) -> dict[str, str]:
@@ -55,7 +57,29 @@ def delivered(cloud: Cloud, node: Resolver) -> dict[str, str]:
     complete = cloud.with_default(node)
     is_cloudbase = cloud.windows and cloud.kind == "configdrive2"
     network = _cloudbase_interfaces(complete) if is_cloudbase else generated(complete)["network"]
-    return {"user": _user_data(cloud), "network": network}
+    if cloud.windows:
+        return {"user": _user_data(cloud), "network": network}
+    # cloud-init has deprecated a plain name for 'user', and sshd would refuse the keys of a disabled login.
+    usable = replace(cloud, ssh_keys=tuple(map(_without_refusal, cloud.ssh_keys)))
+    user = _user_data(usable).replace("\nuser: ", "\nuser:\n  name: ")
+    return {"user": user + _resolv_conf(cloud, complete.nameservers), "network": network}
+
+
+def _without_refusal(key: str) -> str:
+    """Drop the options by which cloud-init has disabled a key for root on the machine that it comes from."""
+    return key[match.end() :] if (match := _REFUSAL.match(key)) else key
+
+
+def _resolv_conf(cloud: Cloud, servers: tuple[str, ...]) -> str:
+    """Returns the name servers for Alpine, which ignores those in the network's data.
+
+    Debian, Ubuntu and Red Hat's systems don't run this module.
+    """
+    if not (servers and cloud.is_static):
+        return ""
+    lists = (("nameservers", servers), ("searchdomains", cloud.search_domains))
+    lines = (f"  {key}: [{', '.join(map(_text, words))}]\n" for key, words in lists if words)
+    return "manage_resolv_conf: true\nresolv_conf:\n" + "".join(lines)
 
 
 def meta_data(cloud: Cloud, instance_id: str, password: str = "") -> str:
@@ -68,7 +92,9 @@ def meta_data(cloud: Cloud, instance_id: str, password: str = "") -> str:
     meta: dict[str, object] = {
         "uuid": instance_id,
         "hostname": cloud.hostname,
-        "public_keys": {f"SSHKEY{number}": key for number, key in enumerate(cloud.ssh_keys)},
+        "public_keys": {
+            f"SSHKEY{number}": _without_refusal(key) for number, key in enumerate(cloud.ssh_keys)
+        },
         "network_config": {"content_path": "/content/0000"},
     }
     if cloud.windows and cloud.user:

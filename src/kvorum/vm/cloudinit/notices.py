@@ -11,9 +11,7 @@ from kvorum.vm.cloudinit.settings import Cloud
 
 def warnings(vmid: int, cloud: Cloud, node: Resolver, has_password: bool) -> Iterator[str]:
     """Yields the warnings for a start. ``has_password`` tells whether the plain password is known."""
-    modes = {mode for card in cloud.cards for mode in (card.addresses.ip, card.addresses.ip6)} - {""}
-    is_static = modes and "dhcp" not in modes and modes != {"auto"} and "network" not in cloud.custom
-    if is_static and not cloud.with_default(node).nameservers:
+    if cloud.is_static and not cloud.with_default(node).nameservers:
         reason = (
             "the node's name servers count only without 'searchdomain'"
             if cloud.search_domains

@@ -76,6 +76,12 @@ class Cloud:
             windows=config.windows,
         )
 
+    @property
+    def is_static(self) -> bool:
+        """Whether the guest has fixed addresses, and learns no name server by DHCP."""
+        modes = {mode for card in self.cards for mode in (card.addresses.ip, card.addresses.ip6)}
+        return bool(modes - {"", "auto"}) and "dhcp" not in modes and "network" not in self.custom
+
     def with_default(self, node: Resolver) -> Cloud:
         """Returns the settings with the node's name servers and domains, if the guest sets neither."""
         if self.nameservers or self.search_domains:

@@ -23,7 +23,7 @@ from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.links.tap import tap_name
-from kvorum.operations.vm.images import addresses
+from kvorum.operations.vm.images import addresses, plan
 from kvorum.operations.vm.images.bases import ImageBases
 from kvorum.operations.vm.images.catalogue import Image
 from kvorum.operations.vm.images.downloads import Cached, Downloads
@@ -57,7 +57,7 @@ class Launch:
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """How people reach a launched VM. ``way`` is an ``ssh`` command, a URL, or ""."""
+    """How people reach a launched VM. ``way`` is a command, a URL, or ""."""
 
     vmid: int
     who: str
@@ -199,10 +199,9 @@ class Launcher:
         return address
 
     def _report(self, launch: Launch, address: str, sentence: str, log: TaskLog) -> None:
-        user, port, way = launch.settings.get("ciuser"), launch.image.port, ""
-        if port:
-            way = f"http://[{address}]:{port}" if ":" in address else f"http://{address}:{port}"
-        elif user:
-            way = f"ssh {user}@{address}"
+        way = plan.way_in(launch.image, launch.settings, launch.vmid, address)
+        if way.startswith(plan.CONSOLE):
+            user = launch.settings.get("ciuser", "its user")
+            log.line(f"cloud images take no password over SSH, so log in on the console, as {user}")
         self.reached.append(Reached(launch.vmid, launch.who, address, way))
         log.line(f"VM {launch.vmid} {sentence.format(address)}{f': {way}' if way else ''}")

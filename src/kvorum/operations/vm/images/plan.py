@@ -9,6 +9,7 @@ from kvorum.operations.vm.images.catalogue import Image
 from kvorum.storage.model import Capabilities
 
 DEFAULT_BRIDGE = "vmbr0"
+CONSOLE = "qm terminal"
 CLOUDINIT_DRIVE = "scsi1"
 """Debian's cloud kernel has no driver for the SATA controller that q35 has in place of IDE."""
 
@@ -83,3 +84,13 @@ def settings(
     if chosen.get("bios") == "ovmf":
         chosen["efidisk0"] = f"{storage}:1,efitype=4m,format={format}"
     return {**chosen, **given, image.disk: f"{storage}:{size.disk_gib},discard=on,format={format}"}
+
+
+def way_in(image: Image, chosen: Mapping[str, str], vmid: int, address: str) -> str:
+    """Returns the URL or the command by which the owner gets into a VM with these settings, or ""."""
+    if image.port:
+        host = f"[{address}]" if ":" in address else address
+        return f"http://{host}" + ("" if image.port == 80 else f":{image.port}")
+    if chosen.get("sshkeys") or "cicustom" in chosen:
+        return f"ssh {chosen['ciuser']}@{address}" if "ciuser" in chosen else ""
+    return f"{CONSOLE} {vmid}" if "cipassword" in chosen else ""

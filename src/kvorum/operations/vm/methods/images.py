@@ -118,7 +118,7 @@ class SizeRow(TypedDict):
 
 
 class ReachedRow(TypedDict):
-    """A launched VM's address, with the ssh command or the URL that leads to it, or ""."""
+    """A launched VM's address, with the command or the URL that leads to it, or ""."""
 
     vmid: int
     address: str
