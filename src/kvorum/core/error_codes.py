@@ -212,6 +212,7 @@ class ErrorCode(Enum):
     NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"
     THIRD_VOTE_REMOVED = ("Warning: two nodes remain, and each needs the other for quorum.",)
     IMAGE_NOT_REFRESHED = "Warning: the launch uses a cached image, which may be outdated.", "image"
+    CHANGE_PENDING = "Warning: a change takes effect at the guest's next start.", "keys"
     ADDRESS_UNKNOWN = "Warning: the launched VM has shown no address.", "vmid"
     DISK_NOT_BACKED_UP = "Warning: a disk is on no storage, so the backup lacks it.", "drive", "file"
     RESTORE_POINT_REMOVED = "Warning: a migration removes a restore point inside the old disks.", "snapshot"

@@ -32,8 +32,9 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
     """Returns whether ``guest`` can get to ``node`` in this way, and how it would run there. Never raises."""
     case = _Case(guest, node)
     config = guest.config
+    arriving = guest.at_boot if guest.now.moves_by_restart else guest.now
     if node.name != guest.node:
-        for needs in (guest.now, guest.at_boot):
+        for needs in (arriving, guest.at_boot):
             needs.check_leaving(case, guest.node, way)
     if way is Way.FAILOVER:
         config = case.without_lost_node()
@@ -43,7 +44,7 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
         starts_qemu = way is Way.LIVE or case.copies_a_drive()
         case.check_copy(case.obstacles if starts_qemu else case.warnings)
         if starts_qemu:
-            case.check_bridges(guest.now, case.obstacles)
+            case.check_bridges(arriving, case.obstacles)
         case.check_cloudinit_snippets()
         if way is Way.LIVE:
             guest.now.check_live(case, guest.node, guest.run or Run(""))

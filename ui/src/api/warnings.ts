@@ -58,7 +58,8 @@ export const dismissWarnings = (): void => setWarnings([]);
 /** Takes note of the answer to a change. */
 export async function noteAnswer(answer: Warned & { data?: unknown }): Promise<void> {
   if (typeof answer.data === "string" && answer.data.startsWith("UPID:")) startedTasks.add(answer.data);
-  addWarnings(await readWarnings(answer));
+  // The page marks a pending change beside its setting.
+  addWarnings((await readWarnings(answer)).filter(({ cause }) => cause?.code !== "change-pending"));
 }
 
 export const useWarnings = (): readonly ShownWarning[] => useSyncExternalStore(subscribe, () => warnings);

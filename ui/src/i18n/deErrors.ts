@@ -197,6 +197,7 @@ export const deErrors: ErrorText = {
       "Es bleiben zwei Knoten ohne dritte Stimme. Fällt einer aus, sind keine Änderungen mehr möglich.",
     "image-not-refreshed":
       "Der Knoten konnte keine neuere Version von {image} laden und hat die vorhandene verwendet.",
+    "change-pending": "Die Änderung von {keys} gilt ab dem nächsten Start.",
     "address-unknown":
       "VM {vmid} hat keine Adresse gezeigt. Sehen Sie in die Konsole, und prüfen Sie, ob die Bridge einen DHCP-Server erreicht.",
     "disk-not-backed-up":

@@ -158,6 +158,7 @@ export const enErrors = {
     "third-vote-removed":
       "Two nodes without a third vote remain. If one of them fails, nothing can be changed.",
     "image-not-refreshed": "The node could not get a newer version of {image}, and used the one that it has.",
+    "change-pending": "The change of {keys} takes effect at the next start.",
     "address-unknown":
       "VM {vmid} has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
     "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",

@@ -59,6 +59,22 @@ def translated(config: ContainerConfig) -> list[tuple[str, str]]:
     return lines
 
 
+def in_last_snapshot(config: ContainerConfig) -> str:
+    """Returns a notice if the file ends with raw lines that only a snapshot has, as after ``>>``; or "".
+
+    It is no warning, because the lines may also have been removed on purpose since the snapshot.
+    """
+    last, in_effect = config.document.parts[-1], {(line.key, line.value) for line in config.raw}
+    idle = [line for line in last.raw_lines if (line.key, line.value) not in in_effect]
+    if not idle:
+        return ""
+    return (
+        f"NOTICE: {config.document.location(idle[0].line)}: the lines for "
+        f"{', '.join(dict.fromkeys(line.key for line in idle))} belong to the snapshot '{last.name}', and "
+        f"have no effect; to use them, move them above the line [{config.document.parts[1].name}]"
+    )
+
+
 def blamed_in(config: ContainerConfig, reason: str) -> GuestConfigError | None:
     """Returns the error for the raw line that LXC's ``reason`` for a failed start is about, if any."""
     for line in sorted(config.raw, key=lambda line: -len(line.value)):

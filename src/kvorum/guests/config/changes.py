@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
@@ -44,6 +44,16 @@ class ConfigChange:
 def is_pending(config: GuestConfig, key: str) -> bool:
     """Returns whether a new value or the deletion of a setting waits for the next start."""
     return key in config.pending.changes or key in config.pending.delete
+
+
+def pending_notices(config: GuestConfig, change: ConfigChange) -> list[str]:
+    """Returns a sentence if a part of ``change`` still waits in ``config``, which is its result."""
+    keys = ", ".join(sorted(key for key in {*change.changes, *change.delete} if is_pending(config, key)))
+    reboot = f"{config.type.command} reboot {config.vmid}"
+    text = (
+        f"the change of {keys} is pending until {config.label} starts again; to apply it now, run '{reboot}'"
+    )
+    return [CodedWarning(text, ErrorCode.CHANGE_PENDING.cause(keys=keys))] if keys else []
 
 
 def check_protection(config: GuestConfig, options: ConfigChange) -> None:

@@ -20,6 +20,8 @@ _ROOT_KEYS = ("acl", "idmap", "mountoptions", "quota", "replicate", "ro", "share
 _KEYS = tuple(sorted((*_ROOT_KEYS, "backup", "keepattrs", "mp")))
 _FLAGS = ("acl", "backup", "keepattrs", "quota", "replicate", "ro", "shared")
 _OPTIONS = ("discard", "lazytime", "noatime", "nodev", "noexec", "nosuid")
+_FORMATS = ("raw", "qcow2")
+"""Only the request for a new volume has ``format``. Afterwards, the volume's name tells it."""
 _PASSTHROUGH = "passthrough"
 
 
@@ -49,7 +51,9 @@ class Mount:
 
     def check(self) -> None:
         """Raise ``ValueError`` if the source or an option is wrong."""
-        options = self.disk.options
+        options = dict(self.disk.options)
+        if self.disk.new_size_gib is not None and (format := options.pop("format", "raw")) not in _FORMATS:
+            raise ValueError(f"a container's volume can't have the format '{format}'; choose raw or qcow2")
         check_known_keys(options, *((ROOT, _ROOT_KEYS) if self.key == ROOT else ("a mount point", _KEYS)))
         if self.disk.file.startswith("/"):
             check_path(self.disk.file)

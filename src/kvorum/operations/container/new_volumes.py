@@ -52,7 +52,7 @@ class NewVolumes:
         for key, disk in self._disks.items():
             try:
                 if key in self.wanted:
-                    self._volumes.check_new(*self.wanted[key])
+                    self._volumes.check_new(*self.wanted[key], disk.options.get("format"))
                 elif disk.volume is not None:
                     await self._storages.of(disk.volume).size(disk.volume)
             except KvorumError as error:
@@ -113,5 +113,7 @@ class NewVolumes:
         return settings
 
     def _format(self, key: str) -> str | None:
+        if chosen := self._disks[key].options.get("format"):
+            return chosen
         with_snapshots = self._storages.get(self.wanted[key][0]).capabilities.snapshots
         return "qcow2" if key in self._qcow2 and set(with_snapshots) == {"qcow2"} else None

@@ -8,7 +8,7 @@ same instant.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -60,12 +60,19 @@ class Disks:
                 formats = ", ".join(sorted(kind.capabilities.snapshots))
                 remedy = f"use format {formats}" if formats else "use a storage that supports snapshots"
                 if formats and self._type is GuestType.CONTAINER:
-                    options = f"{kind.id} --format {formats} --delete 1"
-                    remedy = f"shut it down, and run: pct move-volume {self._vmid} {key} {options}"
+                    remedy = f"shut it down, and run: {' && '.join(self._conversions(disks))}"
                 raise GuestError(
                     f"{self._label}: can't create a snapshot: {key} is '{volume}', and storage "
                     f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; {remedy}"
                 ).because(ErrorCode.SNAPSHOTS_UNSUPPORTED, vmid=self._vmid, drive=key, storage=kind.id)
+
+    def _conversions(self, disks: Mapping[str, Disk]) -> Iterator[str]:
+        """Yields a command for each of a container's volumes that has snapshots only in another format."""
+        for key, disk in disks.items():
+            if disk.volume is not None:
+                kind = self._storages.of(disk.volume)
+                if (formats := kind.capabilities.snapshots) and kind.format(disk.volume) not in formats:
+                    yield f"pct move-volume {self._vmid} {key} {kind.id} --format {min(formats)} --delete 1"
 
     async def check_name(self, disks: Mapping[str, Disk], name: str) -> None:
         """Raise ``GuestError`` if a disk already has a snapshot with this name. Changes nothing.

@@ -11,7 +11,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.claims import check_luns
 from kvorum.guests.config import Disk
-from kvorum.guests.config.changes import ConfigChange, reverted
+from kvorum.guests.config.changes import ConfigChange, pending_notices, reverted
 from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
@@ -173,7 +173,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     drives = {key: value for key, value in change.changes.items() if is_disk_key(key)}
     cds = {key: value for key, value in drives.items() if Disk.parse(value).is_cdrom}
     await check_drives(ctx.service(Storages), cds)  # disks are checked by ``_change``
-    await _change(ctx, p, change, lambda text: None)
+    ctx.warnings.extend(await _change(ctx, p, change, lambda text: None))
 
 
 @method("POST", f"{BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True, task=True)
@@ -187,7 +187,8 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
     await check_drives(ctx.service(Storages), change.changes)
 
     async def run(log: TaskLog) -> None:
-        await _change(ctx, p, change, log.line)
+        for notice in await _change(ctx, p, change, log.line):
+            log.line(str(notice))  # no warning, because clients expect the status OK
 
     return Work("qmconfig", str(p.vmid), run)
 
@@ -299,11 +300,13 @@ def hardware_for(
     return machine_versions.pin(config, changes, delete, offers.common_machine_types(ctx.store, starter))
 
 
-async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, log_line: LogLine) -> None:
+async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, log_line: LogLine) -> list[str]:
+    """Returns what the caller should know about pending changes."""
     await check_luns(ctx.service(Storages), p.vmid, parse_drives(change.changes))
     await changes_of(ctx).make(
         p.vmid, change, who=ctx.identity.name, digest=p.digest or "", skiplock=p.skiplock, log_line=log_line
     )
+    return pending_notices(ctx.service(GuestManager).registry.vm_config(p.vmid), change)
 
 
 def changes_of(ctx: Context) -> Changes:
