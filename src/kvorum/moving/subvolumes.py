@@ -105,7 +105,8 @@ class Conversion:
             new = await self._volumes.create(vmid, storage, size_bytes, operation.record_volume)
             alone = ContainerConfig.parse(vmid, "").edit({ROOT: str(new)})
             async with self._volumes.tree(alone, log.line) as tree:
-                await room.guard(inside.copy(source, inside.Tree(inside.Volume(tree.root)), log, data_bytes))
+                target = inside.Tree(inside.Volume(tree.root), is_privileged=source.is_privileged)
+                await room.guard(inside.copy(source, target, log, data_bytes))
             after = before.edit({mount.key: str(mount.disk.with_volume(new, size_bytes))})
             await registry.replace(before, after, who=self._operation.who)
         log.line(f"{mount.key} is now '{new}', with a size of {render_size(size_bytes)}.")
@@ -144,4 +145,4 @@ def _source(path: Path, config: ContainerConfig) -> inside.Tree:
             "copied; unmount it, and give it to the container as a bind mount"
         )
     stored = inside.Owners.shifted(config.id_map) if is_shifted(owner, config.id_map) else inside.UNSHIFTED
-    return inside.Tree(inside.Volume(path, stored))
+    return inside.Tree(inside.Volume(path, stored), is_privileged=not config.id_map)

@@ -206,6 +206,7 @@ class GuestBackups:
             async with self._views.mounted(point.config, exports) as view:
                 # A container's devices are made at its start. Proxmox VE can't unpack those in an archive.
                 patterns = ("/dev/?*", *containers.excluded(point.config, target.options))
+                await archives.warn_about_flags(view.tree, progress.log.warn)
                 command = archives.packing(view.tree, [backups.FOLDER], patterns)
                 job = target.tar_job(identity, configs, command, view.used_bytes)
                 return await self._run_job(job, point, progress)

@@ -9,10 +9,11 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import re
 import shutil
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from io import BufferedReader
 from pathlib import Path
@@ -27,7 +28,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.limited import read_start
 from kvorum.core.programs import DEVNULL, PIPE, Process
 from kvorum.core.recovery import Log
-from kvorum.core.sandbox import Sandbox
+from kvorum.core.sandbox import ENDING, Sandbox
 
 _ZSTD, _XZ = ("zstd", "zstd", "-dcq", "--long=30"), ("xz-utils", "xz", "-dc", "-T0")
 _DECOMPRESSORS = {
@@ -41,9 +42,12 @@ _DECOMPRESSORS = {
 """Debian's package and the command, by a file's first bytes."""
 _DECOMPRESSOR_BYTES = 2 << 30
 _ATTRIBUTES = (
-    "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=user.*",
-    "--xattrs-include=security.capability",
+    "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*", "--xattrs-exclude=system.posix_acl_*",
+    "--xattrs-exclude=security.selinux",
 )  # fmt: skip
+"""--acls carries the ACLs. SELinux's labels belong to the host that has made them."""
+_FLAGGED = re.compile(rb"^[-s][-u][-S][-D](?:i.|.a)[-\w]* \.(/.*)(?<!/\.)(?<!/\.\.)$", re.MULTILINE)
+"""A line of lsattr(1) for an immutable or append-only file."""
 # With --ignore-zeros, tar reads to the end. So the decompressor gets to compare its checksum.
 _EXTRACT = (
     "-xf", "-", *_ATTRIBUTES, "--same-owner", "--same-permissions", "--ignore-zeros",
@@ -126,7 +130,7 @@ async def unpack(
     pace: Callable[[int], None] | None = None,
     only: str = ".",
 ) -> None:
-    """Unpack a tar archive into a tree. Device nodes are skipped. Raises ``GuestError``.
+    """Unpack a tar archive into a tree. Only a privileged one gets device nodes. Raises ``GuestError``.
 
     ``without`` lists folders to leave out, such as ``/etc/vzdump``. With ``ignore_errors``, a damaged archive
     gives warnings. A full volume is always an error. ``pace`` gets the size of each piece that is read, and
@@ -155,11 +159,33 @@ async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0) -> Non
     """
     reader = jail.command(source, _tar(*_CREATE, "."), read_only=True)
     await _copy(reader, target, log, Selection(), size_bytes)
+    await warn_about_flags(source, log.warn)
 
 
 async def copy_selected(source: Tree, target: Tree, log: Log, selection: Selection, size_bytes: int) -> None:
     """Like ``copy``, for a mounted backup."""
     await _copy(packing(source, selection.without, only=selection.only), target, log, selection, size_bytes)
+    if selection.only == ".":
+        await warn_about_flags(source, log.warn)
+
+
+async def warn_about_flags(tree: Tree, warn: Callable[[str], None]) -> None:
+    """Name the files whose protection by chattr(1) tar drops. Only a privileged container can set it."""
+    if not tree.is_privileged:
+        return
+    command = jail.command(
+        replace(tree, is_privileged=False), ["/usr/bin/lsattr", "-Ra", "."], read_only=True
+    )
+    count, first, rest = 0, list[bytes](), b""
+    async with Process(command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, env={}, ending=ENDING) as process:
+        while data := await process.stdout.read(1 << 16):
+            lines, _, rest = (rest + data).rpartition(b"\n")
+            found = _FLAGGED.findall(lines)
+            count, first = count + len(found), [*first, *found][:3]
+    if count:
+        names = ", ".join(repr(name[:200].decode(errors="replace")) for name in first)
+        more = f" and {count - len(first)} more" if count > len(first) else ""
+        warn(f"The copies of {names}{more} lack the flag 'immutable' or 'append only'; set it with chattr.")
 
 
 async def _copy(reader: Sequence[str], target: Tree, log: Log, how: Selection, size_bytes: int) -> None:
@@ -349,6 +375,8 @@ def _conclude(messages: Messages, failure: str, what: str, log: Log, ignore_erro
         log.line(
             f"Skipped {len(messages.devices)} device nodes. A container gets its devices when it starts."
         )
+    for text in messages.lost_attributes():
+        log.warn(text)
     for text in messages.shown:
         (log.line if failure and not ignore_errors else log.warn)(text)
     if failure and not ignore_errors:

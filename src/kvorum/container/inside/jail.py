@@ -7,6 +7,9 @@ link, a hard link or ``..`` leads nowhere, whatever the code in the process does
 
 Our own code runs with the volumes as its root directory. The host's tar runs with the volumes as its
 working directory, and also sees the host's programs, read-only.
+
+Linux shows the attributes ``trusted.*`` only to the node's root with CAP_SYS_ADMIN. So the tar that backs up
+or restores a privileged container has that user and capability, like the container itself.
 """
 
 from __future__ import annotations
@@ -68,6 +71,8 @@ class Tree:
     others: Mapping[str, Volume] = field(default_factory=dict)
     holder: int = 0
     """The id of the process in whose mount namespace the volumes are; 0 for the node's."""
+    is_privileged: bool = False
+    """Whether a program also reads and writes what only the node's root can."""
 
 
 class Mounted(Protocol):
@@ -112,6 +117,10 @@ def command(
         "pid": 0 if isinstance(place, Tree) else place,
         "holder": place.holder if isinstance(place, Tree) else 0,
         "command": program,
+        "privileged": bool(program)
+        and isinstance(place, Tree)
+        and place.is_privileged
+        and all(each.stored == UNSHIFTED for each in volumes.values()),
         "read_only": read_only,
         "memory_bytes": _MEMORY_BYTES,
         "processor_s": processor_s,

@@ -34,6 +34,7 @@ _READ_ONLY, _NO_DEVICES_OR_PROGRAMS = 1, 4 | 8
 _OPENAT2, _RESOLVE_IN_ROOT = 437, 0x10
 _PR_SET_PDEATHSIG, _PR_SET_DUMPABLE = 1, 4
 _FILE_CAPABILITIES = (0, 1, 3, 4, 31)  # CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETFCAP
+_PRIVILEGED_CAPABILITIES = (*_FILE_CAPABILITIES, 21, 27)  # SYS_ADMIN, MKNOD
 _ACL_NAMES = ("/etc/passwd", "/etc/group")
 """Despite --numeric-owner, tar writes an ACL with the names of the accounts that it sees.
 
@@ -69,9 +70,15 @@ def _user_namespace(uids: _Ranges, gids: _Ranges) -> int:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
 
 
-def _mounts(volumes: list[dict[str, Any]], is_read_only: bool) -> tuple[int, dict[str, int]]:
+def _mounts(
+    volumes: list[dict[str, Any]], is_read_only: bool, is_privileged: bool
+) -> tuple[int | None, dict[str, int]]:
     """Returns the jail's user namespace, and a mount for each volume in which its users own the files."""
     flags = _NO_DEVICES_OR_PROGRAMS | (_READ_ONLY if is_read_only else 0)
+    if is_privileged:
+        return None, {
+            each["path"]: launcher.detached(each["source"], flags, is_recursive=False) for each in volumes
+        }
     everybody = [[0, _FIRST_ID, _IDS]]
     users, mounts = _user_namespace(everybody, everybody), {}
     for volume in volumes:
@@ -92,15 +99,15 @@ def _mounts(volumes: list[dict[str, Any]], is_read_only: bool) -> tuple[int, dic
     return users, mounts
 
 
-def _become_root(users: int | None) -> None:
+def _become_root(users: int | None, capabilities: tuple[int, ...] = _FILE_CAPABILITIES) -> None:
     """Become the root of a user namespace, with only the capabilities to read and write files."""
     os.setgroups([])
     if users is not None:
         call("setns", users, _NEW_USERS)
     os.setresgid(0, 0, 0)
     os.setresuid(0, 0, 0)
-    launcher.limit_capabilities(_FILE_CAPABILITIES)
-    kept = sum(1 << each for each in _FILE_CAPABILITIES)
+    launcher.limit_capabilities(capabilities)
+    kept = sum(1 << each for each in capabilities)
     call("capset", (ctypes.c_uint32 * 2)(0x20080522, 0), (ctypes.c_uint32 * 6)(kept, kept, 0, 0, 0, 0))
     call("prctl", _PR_SET_DUMPABLE, 0, 0, 0, 0)
 
@@ -108,7 +115,7 @@ def _become_root(users: int | None) -> None:
 def _enter_volumes(order: dict[str, Any]) -> None:
     if order["holder"]:
         call("setns", os.open(f"/proc/{order['holder']}/ns/mnt", os.O_RDONLY), _NEW_MOUNTS)
-    users, mounts = _mounts(order["volumes"], order["read_only"])
+    users, mounts = _mounts(order["volumes"], order["read_only"], order["privileged"])
     names = () if order["read_only"] else _ACL_NAMES
     shown = (*launcher.SYSTEM, *names) if order["command"] else ()
     launcher.enter_empty_root(dict.fromkeys(filter(os.path.exists, shown), False), [_TREE])
@@ -124,7 +131,8 @@ def _enter_volumes(order: dict[str, Any]) -> None:
                 raise
     if not order["command"]:
         os.chroot(".")
-    launcher.continue_in_child(lambda: _become_root(users))
+    capabilities = _PRIVILEGED_CAPABILITIES if order["privileged"] else _FILE_CAPABILITIES
+    launcher.continue_in_child(lambda: _become_root(users, capabilities))
 
 
 def _enter_running(pid: int) -> None:

@@ -119,7 +119,10 @@ class Views:
             )
             for key, owner in found["owners"].items()
         }
-        return View(inside.Tree(volumes.pop("/"), volumes, holder.pid), found["used_bytes"])
+        return View(
+            inside.Tree(volumes.pop("/"), volumes, holder.pid, is_privileged=not config.id_map),
+            found["used_bytes"],
+        )
 
     async def _serve_overlays(
         self,

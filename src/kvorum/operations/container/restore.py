@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvorum.container import inside
@@ -116,6 +116,7 @@ async def work(
             log.warn(warning)
         await note_same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}, log)
         without, pace = (backups.FOLDER, *restored.untouched.values()), RateLimiter(rate * 1024).wait
+        tree = replace(tree, is_privileged=not config.id_map)
         await backup.unpack(tree, log, inside.Selection(".", without, ignore_errors, pace if rate else None))
         if password or ssh_keys:
             await inside.personalise(

@@ -85,6 +85,37 @@ async def test_a_copy_has_the_owners_that_the_container_saw(tmp_path: Path, root
     assert everything(source) == before
 
 
+@pytest.mark.parametrize("is_privileged", [True, False])
+async def test_a_privileged_containers_files_keep_everything_or_the_log_names_it(
+    tmp_path: Path, root: Path, is_privileged: bool
+) -> None:
+    source = rich_tree(tmp_path / "source")
+    os.setxattr(source / "data", "system.posix_acl_default", acl(7))
+    os.setxattr(source / "data/sparse", "security.capability", PING)
+    os.mknod(source / "data/whiteout", stat.S_IFCHR, 0)
+    for_everybody = everything(source)
+    os.mknod(source / "data/null", stat.S_IFCHR, os.makedev(1, 3))
+    os.setxattr(source / "data/acl", "security.NTACL", b"\0\1")
+    for name in ("data", "bin", "var/run"):
+        os.setxattr(source / name, "trusted.overlay.opaque", b"y", follow_symlinks=False)
+    target = Tree(Volume(root), is_privileged=is_privileged)
+    await inside.copy(Tree(Volume(source), is_privileged=True), target, log := Lines())
+    assert everything(root) == (everything(source) if is_privileged else for_everybody)
+    for name in ("data", "data/acl", "var/run"):
+        assert (root / name).lstat().st_mtime_ns == (source / name).lstat().st_mtime_ns
+    lost = [] if is_privileged else ["security.NTACL", "trusted.overlay.opaque"]
+    assert sorted(text.split("'")[1] for text in log.warnings) == lost
+
+
+async def test_a_dropped_flag_gives_a_warning(tmp_path: Path, small: Path) -> None:
+    make_tree(small, {"etc/fixed": "", "log/plain": ""})
+    subprocess.run("chattr +i etc/fixed && chattr +a log", shell=True, cwd=small, check=True)
+    target = Tree(Volume(make_tree(tmp_path / "copy", {})))
+    await inside.copy(Tree(Volume(small), is_privileged=True), target, log := Lines())
+    (warning,) = log.warnings
+    assert "'/etc/fixed'" in warning and "'/log'" in warning and warning.count("'/") == 2
+
+
 def test_a_backups_acls_name_no_account_of_the_node(root: Path) -> None:
     """Another node may lack the name, or give it another id."""
     make_tree(root, {"file": "x"})
