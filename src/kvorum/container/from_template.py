@@ -35,7 +35,12 @@ class FromTemplate:
         else:
             await inside.unpack(tree, self.archive, log, ignore_errors=self.ignore_errors)
         found = await inside.personalise(
-            tree, log, password=self.password, ssh_keys=self.ssh_keys, ostype=config.ostype
+            tree,
+            log,
+            password=self.password,
+            ssh_keys=self.ssh_keys,
+            ostype=config.ostype,
+            template=self.archive.name,
         )
         told = {"arch": found.arch, "ostype": found.ostype}
         return {key: value for key, value in told.items() if value and key not in config.settings} | of_image

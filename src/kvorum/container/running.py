@@ -10,16 +10,18 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from kvorum.container import inside
+from kvorum.container.inside import standard
 from kvorum.container.lxc import cards, compiler, host, limits, staging
 from kvorum.container.lxc import log as lxc_log
 from kvorum.container.lxc.files import Files
 from kvorum.container.lxc.unit import Unit, run
 from kvorum.container.lxc.usage import Meter
 from kvorum.container.volumes import ContainerVolumes, Mounted
-from kvorum.core import durable
+from kvorum.core import durable, programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import Reconciler, running
+from kvorum.core.recovery import Log
 from kvorum.core.small_files import text_in
 from kvorum.core.waiting import until_first
 from kvorum.guests.container_config import ROOT, ContainerConfig
@@ -84,6 +86,7 @@ class RunningContainer(Running):
         self._is_paused = False
         self._is_shutting_down = False
         self._needs_remount = False
+        self._installs = False
         self._loss = ""
         """Why writes were lost in a restart into which a shutdown fell."""
         self._has_booted = asyncio.Event()
@@ -190,7 +193,24 @@ class RunningContainer(Running):
 
     async def _set_up_inside(self, config: ContainerConfig, log_line: LogLine) -> None:
         if ROOT in self._mounted:  # a root that is a folder of the node is the administrator's
-            await inside.set_up(inside.tree_of(config, self._mounted), config, _TaskLog(log_line))
+            tree, has_apparmor = inside.tree_of(config, self._mounted), host.read_node().has_apparmor
+            self._installs = await inside.set_up(tree, config, _TaskLog(log_line), has_apparmor=has_apparmor)
+
+    async def until_installed(self, task: Log) -> None:
+        """Wait while a first boot installs the standard packages, so that a script's apt finds no lock.
+
+        The container decides how long that takes. So the caller holds no lock, and starts no other guest.
+        """
+        if not (self._installs and self.pid and compiler.boots_a_system(self._config)):
+            return
+        task.line(f"waiting while {self._config.label} installs its standard packages")
+        attach = ("lxc-attach", "--name", str(self.vmid), "--clear-env", "--", "/bin/sh", "-c")
+        try:
+            status = (await programs.run([*attach, standard.WAITING], 2 * standard.WAIT_S)).status
+        except (KvorumError, OSError):
+            status = None
+        if status != 0:
+            task.warn(standard.warning(self.vmid, status))
 
     # Running
 

@@ -25,6 +25,7 @@ from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.lxc_commands import LXC_FOLDER
+from kvorum.core.recovery import Log
 from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import wrong_type
@@ -40,6 +41,12 @@ if TYPE_CHECKING:
     from kvorum.systemd import Systemd
 
 log = logging.getLogger(__name__)
+
+
+async def until_installed(manager: GuestManager, vmid: int, task: Log) -> None:
+    """See ``RunningContainer.until_installed``."""
+    if isinstance(guest := manager.running(vmid), RunningContainer):
+        await guest.until_installed(task)
 
 
 class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
@@ -131,6 +138,8 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
 
     async def prepare(self, config: ContainerConfig, log_line: LogLine) -> ContainerConfig:
         raw_lines.translated(config.applied())
+        if notice := raw_lines.in_last_snapshot(config):
+            log_line(notice)
         if self._systemd is None:
             raise GuestError(
                 f"{config.label} can't start: containers need root and systemd, which this daemon lacks; "

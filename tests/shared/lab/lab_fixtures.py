@@ -183,7 +183,7 @@ def boot_real_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Calla
 
     The function boots a new machine if the previous one went down.
     """
-    image = _kernel_image(zfs=False)
+    image = kernel_image(zfs=False)
     machines: list[Vm] = []
 
     def boot() -> Vm:
@@ -208,19 +208,19 @@ def real_kernel(boot_real_kernel: Callable[[], Vm]) -> Vm:
 @pytest.fixture
 def large_kernel(tmp_path: Path) -> Iterator[Vm]:
     """A fresh machine like ``real_kernel``, with enough memory for daemons and guests."""
-    with Vm(_kernel_image(zfs=False), tmp_path, memory_mib=3072) as machine:
+    with Vm(kernel_image(zfs=False), tmp_path, memory_mib=3072) as machine:
         yield machine
 
 
 @pytest.fixture(scope="module")
 def zfs_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
     """A machine like ``real_kernel`` that also has ZFS and udev. udev creates the links in /dev/zvol."""
-    with Vm(_kernel_image(zfs=True), tmp_path_factory.mktemp("vm"), memory_mib=1536) as machine:
+    with Vm(kernel_image(zfs=True), tmp_path_factory.mktemp("vm"), memory_mib=1536) as machine:
         machine.start_udev()
         yield machine
 
 
-def _kernel_image(*, zfs: bool) -> VmImage:
+def kernel_image(*, zfs: bool) -> VmImage:
     if not shutil.which(PROGRAM):
         pytest.skip("booting a test kernel needs QEMU: run `apt-get install qemu-system-x86`")
     if os.geteuid() != 0:

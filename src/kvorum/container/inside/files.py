@@ -100,3 +100,9 @@ def around_ours(lines: list[str]) -> tuple[list[str], list[str] | None]:
     if END not in marks[begin:]:  # somebody has edited the block, so its lines are theirs
         return lines[:begin] + lines[begin + 1 :], None
     return lines[:begin], lines[marks.index(END, begin) + 1 :]
+
+
+def with_ours(lines: list[str], ours: list[str]) -> list[str]:
+    """Returns the lines with our block, which is at first at their end. An empty block is left out."""
+    before, after = around_ours(lines)
+    return [*before, *([BEGIN, *ours, END] if ours else ()), *(after or ())]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from kvorum.container.inside.files import BEGIN, END, Files, Plan, around_ours, lines_of, text_of
-from kvorum.container.inside.system import SYSTEMD
+from kvorum.container.inside.system import NIXOS, SYSTEMD, is_nixos
 
 _RELEASES = ("/etc/os-release", "/usr/lib/os-release")
 _SSHD = ("/usr/sbin/sshd", "/usr/bin/sshd", "/sbin/sshd")
@@ -19,7 +19,7 @@ _SEEDS = (
 _DBUS_ID = "/var/lib/dbus/machine-id"
 _KEYS = "/root/.ssh/authorized_keys"
 READ = (*_RELEASES, "/etc/passwd", "/etc/shadow", "/etc/ssh/sshd_config", _KEYS)
-SEEN = (*SYSTEMD, *_SSHD, *_DROPBEAR, *_HOST_KEYS, *_SEEDS, "/etc/machine-id", _DBUS_ID)
+SEEN = (*SYSTEMD, *NIXOS, *_SSHD, *_DROPBEAR, *_HOST_KEYS, *_SEEDS, "/etc/machine-id", _DBUS_ID)
 HEADS = ("/bin/sh", "/sbin/init", "/usr/bin/env")
 _OSTYPES = {
     "alpine": "alpine", "arch": "archlinux", "centos": "centos", "debian": "debian", "devuan": "devuan",
@@ -44,7 +44,7 @@ def ostype(files: Files) -> str:
     names = [
         name for key in ("ID", "ID_LIKE") for name in values.get(key, "").strip(" \t\"'").lower().split()
     ]
-    return next((_OSTYPES[name] for name in names if name in _OSTYPES), "")
+    return next((_OSTYPES[name] for name in names if name in _OSTYPES), "nixos" if is_nixos(files) else "")
 
 
 def architecture(files: Files) -> str:
@@ -103,12 +103,12 @@ def _with_fields(lines: list[str], *values: str) -> list[str]:
     ]
 
 
-def plan_keys(plan: Plan, keys: Sequence[str]) -> None:
+def plan_keys(plan: Plan, keys: Sequence[str], *, gets_server: bool) -> None:
     """Let the owners of public keys log in as root."""
     before, after = around_ours(lines_of(plan.files.text(_KEYS)))
     ours = (key.encode().decode("latin-1") for key in keys)
     plan.write(_KEYS, text_of([*before, BEGIN, *ours, END, *(after or ())]), 0o600)
-    if not plan.files.has(*_SSHD, *_DROPBEAR):
+    if not (gets_server or plan.files.has(*_SSHD, *_DROPBEAR) or is_nixos(plan.files)):
         plan.warnings.append(
             "The SSH keys are stored, but the template has no SSH server. Install one in the container, "
             "such as the package openssh-server."

@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.container.inside import identity, network, session, system
+from kvorum.container.inside import identity, network, session, standard, system
 from kvorum.container.inside.files import Files, Plan
 from kvorum.container.inside.jail import Tree
 from kvorum.container.inside.network import Family, Interface
@@ -48,23 +48,33 @@ def check_credentials(password: str, ssh_keys: str) -> None:
 
 
 async def personalise(
-    tree: Tree, log: Log, *, password: str = "", ssh_keys: str = "", ostype: str = "", is_new: bool = True
+    tree: Tree,
+    log: Log,
+    *,
+    password: str = "",
+    ssh_keys: str = "",
+    ostype: str = "",
+    is_new: bool = True,
+    template: str = "",
 ) -> Found:
     """Give a new container root's password and keys, and its own machine id and SSH host keys.
 
-    ``ostype`` is the user's choice, if any. A container that is not new keeps its ids. Raises ``GuestError``.
+    ``ostype`` is the user's choice, if any. A container that is not new keeps its ids. ``template`` names
+    the file that was just unpacked. Raises ``GuestError``.
     """
     async with session.opened(tree) as jail:
-        plan = Plan(files := await jail.look(identity.READ, identity.SEEN, identity.HEADS))
+        plan = Plan(files := await jail.look(identity.READ, (*identity.SEEN, *standard.SEEN), identity.HEADS))
         if ostype != _UNMANAGED and is_new:
             kinds = identity.host_key_types(files)
             host_keys = {kind: await asyncio.to_thread(_host_key, kind) for kind in kinds}
             identity.plan_unique(plan, secrets.token_hex(16), host_keys)
         if ostype != _UNMANAGED:
+            if installs := bool(template) and standard.plan_new(plan, template):
+                log.line(f"The container's first start will install {', '.join(standard.PACKAGES)}.")
             if password:
                 identity.plan_password(plan, credentials.password_hash(password), int(time.time() // _DAY_S))
             if keys := credentials.public_keys(ssh_keys):
-                identity.plan_keys(plan, keys)
+                identity.plan_keys(plan, keys, gets_server=installs)
         elif password or ssh_keys:
             plan.warnings.append("The password and the SSH keys are not set, because ostype is 'unmanaged'.")
         if failures := await jail.change(plan.changes):
@@ -74,23 +84,27 @@ async def personalise(
     return Found(ostype or identity.ostype(files), identity.architecture(files))
 
 
-async def set_up(tree: Tree, config: ContainerConfig, log: Log) -> None:
+async def set_up(tree: Tree, config: ContainerConfig, log: Log, *, has_apparmor: bool = False) -> bool:
     """Write a stopped container's names, time zone and network. Raises ``GuestError`` if it can't be read.
 
-    A file that can't be written gives a warning, so that a container with a full volume still starts.
+    A file that can't be written gives a warning, so that a container with a full volume still starts. Returns
+    whether its next boot installs the ``standard`` packages.
     """
     if config.ostype == _UNMANAGED or any(m.read_only for m in config.mounts.values() if m.path == "/"):
-        return
+        return False
     async with session.opened(tree) as jail:
         node, zone = await asyncio.to_thread(lambda: (node_dns(), _zone(config.timezone)))
         seen = (*system.SEEN, *network.SEEN, _INIT, *([f"{system.ZONES}/{zone.name}"] if zone else ()))
-        files = await jail.look((*system.READ, *network.READ), seen)
+        files = await jail.look((*system.READ, *network.READ), (*seen, standard.PENDING))
         plan = await asyncio.to_thread(plan_start, files, config, node, zone)
+        if files.has(_INIT):
+            system.plan_mounts(plan, config.vmid, are_restricted=has_apparmor and config.has_strict_profile)
         failures = await jail.change(plan.changes) if plan.changes else []
     if config.timezone and not zone:
         log.warn(f"The time zone is not set, because the node does not know '{config.timezone}'.")
     for warning in (*plan.warnings, *failures):
         log.warn(warning)
+    return files.has(standard.PENDING) and bool(config.cards)
 
 
 def plan_start(files: Files, config: ContainerConfig, node: Resolver, zone: system.Zone | None) -> Plan:
@@ -101,18 +115,20 @@ def plan_start(files: Files, config: ContainerConfig, node: Resolver, zone: syst
     )
     interfaces = {key: _interface(config, key) for key in config.cards}
     static = (each.address for card in interfaces.values() for each in card.families if each.is_static)
-    if config.ostype != "nixos":  # its files in /etc are links into a store that must not change
+    if is_nixos := config.ostype == "nixos" or system.is_nixos(files):
+        system.plan_nixos(plan, config.name)
+    else:
         system.plan_names(plan, config.name, next(static, "").partition("/")[0], resolver)
         if zone:
             system.plan_zone(plan, zone)
-    if files.has(_INIT) and config.ostype != "nixos":
+    if files.has(_INIT) and not is_nixos:
         system.plan_init(plan, config.ttys)
     if files.has(_INIT):
         inner = [
             Interface(each.name, ()) if config.cards[key].host_managed else each
             for key, each in interfaces.items()
         ]
-        network.plan_network(plan, inner, resolver)
+        network.plan_network(plan, inner, resolver, config.name.partition(".")[0], is_nixos=is_nixos)
     return plan
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from kvorum.container.inside.files import BEGIN, END, Plan, around_ours, lines_of, text_of
+from kvorum.container.inside.files import BEGIN, END, Files, Plan, around_ours, lines_of, text_of
 from kvorum.core.resolver import SEARCH_KEYWORDS, Resolver, setting
 
 SYSTEMD = ("/usr/lib/systemd/systemd", "/lib/systemd/systemd")
@@ -19,7 +19,16 @@ _MASKED = tuple(
     )
 )  # fmt: skip
 """These units fail in a container, and systemd would call the system degraded."""
+_OLD_MOUNTS = "/etc/systemd/system.conf.d/10-kvorum.conf"
+OLD_MOUNT_CALL = "LIBMOUNT_FORCE_MOUNT2=always"
+"""Makes mount(8) use mount(2), whose type and source AppArmor can check.
+
+AppArmor sees the newer calls as a move from nowhere, and a rule for that would allow any mount.
+"""
+_SINCE_256, _GENERATOR = "/usr/bin/run0", "/etc/systemd/system-generators/lxc"
+NIXOS = ("/nix/store", "/sbin/init", "/etc/NIXOS", "/etc/os-release", "/usr/lib/os-release")
 READ = (
+    _OLD_MOUNTS,
     "/etc/hostname",
     "/etc/hosts",
     "/etc/resolv.conf",
@@ -28,7 +37,7 @@ READ = (
     "/etc/inittab",
     "/etc/securetty",
 )
-SEEN = (*SYSTEMD, *_MASKED, "/sbin/getty")
+SEEN = (*SYSTEMD, *_MASKED, "/sbin/getty", _SINCE_256, _GENERATOR, *NIXOS)
 _OWN_ADDRESS = "127.0.1.1"
 _SWITCHED_OFF = "#no such tty# "
 _GETTY = re.compile(r"[^#:]*:[^:]*:respawn:.*getty.*\btty(\d{1,2})\b")
@@ -40,6 +49,34 @@ class Zone:
 
     name: str
     data: str
+
+
+def is_nixos(files: Files) -> bool:
+    """Returns whether a system is NixOS, which fills /etc only at its first boot."""
+    store, init, mark, *releases = NIXOS
+    return files.has(store) and files.has(init) and (files.has(mark) or not files.has(*releases))
+
+
+def plan_nixos(plan: Plan, hostname: str) -> None:
+    """Set the host name, unless NixOS does. Its files in /etc are links into a store that must not change."""
+    if not ((entry := plan.files.entries.get("/etc/hostname")) and entry.link):
+        plan.write("/etc/hostname", f"{hostname.partition('.')[0]}\n")
+
+
+def plan_mounts(plan: Plan, vmid: int, *, are_restricted: bool) -> None:
+    """Let systemd mount what AppArmor allows without ``nesting``. Warn if that is not enough."""
+    files = plan.files
+    if not are_restricted:
+        plan.remove(_OLD_MOUNTS)
+        return
+    if files.has(*SYSTEMD):
+        plan.write(_OLD_MOUNTS, f"[Manager]\nDefaultEnvironment={OLD_MOUNT_CALL}\n")
+    # distrobuilder's generator switches off the services' credentials and sandboxes.
+    if (files.has(_SINCE_256) and not files.has(_GENERATOR)) or is_nixos(files):
+        plan.warnings.append(
+            "Services of this system may fail, because AppArmor denies their mounts. Run "
+            f"'pct set {vmid} --features nesting=1', and then 'pct reboot {vmid}'."
+        )
 
 
 def plan_names(plan: Plan, hostname: str, address: str, resolver: Resolver) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.container import console_log
+from kvorum.container.inside.system import OLD_MOUNT_CALL
 from kvorum.container.lxc import limits, raw_lines
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.limits import Node
@@ -150,6 +151,8 @@ def _confinement(config: ContainerConfig, node: Node, files: Files) -> Lines:
     yield "lxc.apparmor.profile", "generated" if node.has_apparmor else "unconfined"
     if features.nesting:
         yield "lxc.apparmor.allow_nesting", "1"  # it also mounts the /proc and /sys that Docker needs
+    if node.has_apparmor and config.has_strict_profile and boots_a_system(config):
+        yield "lxc.environment", OLD_MOUNT_CALL  # for 'pct exec', and for other init systems than systemd
     for type in (*features.mount, *(("fuse", "fuse.*") if features.fuse else ())):
         yield "lxc.apparmor.raw", f"mount fstype={type},"
 

@@ -172,6 +172,13 @@ class ContainerConfig(GuestConfig):
         return Features.parse(self.text("features"))
 
     @property
+    def has_strict_profile(self) -> bool:
+        """Whether the AppArmor profile is LXC's own without ``nesting``, which allows only a few mounts."""
+        return not self.features.nesting and not any(
+            line.key.startswith(("lxc.apparmor.", "lxc.aa_")) for line in self.raw
+        )
+
+    @property
     def mounts(self) -> dict[str, Mount]:
         """The root volume, then the mount points by their numbers."""
         disks = sorted(self.disks.items(), key=lambda item: item[0] != ROOT)

@@ -19,6 +19,7 @@ from kvorum.guests.config.changes import (
     ConfigChange,
     applied_to_stopped,
     check_protection,
+    pending_notices,
     promoted,
     staged,
     volumes_at,
@@ -98,7 +99,8 @@ class ContainerChanges:
                 made = {*record.note.volumes} - {*map(str, dropped)}
                 await self._registry.replace(stored, after, who=who, digest=digest, rewritten=made)
             if running:
-                return await self._apply_live(after, change.changes.keys() | change.delete, who)
+                warnings = await self._apply_live(after, change.changes.keys() | change.delete, who)
+                return [*warnings, *pending_notices(self._registry.container_config(vmid), change)]
         return []
 
     async def _apply_live(self, config: ContainerConfig, keys: Iterable[str], who: str) -> list[str]:

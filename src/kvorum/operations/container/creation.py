@@ -25,6 +25,7 @@ from kvorum.guests.container_config import ROOT, Card, ContainerConfig, environm
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
+from kvorum.lifecycle.container_runner import until_installed
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone.template import Templates
 from kvorum.operations.container.new_volumes import NewVolumes
@@ -151,6 +152,7 @@ class Creation:
                 await self._convert(vmid, log)
             if plan.start:
                 await power.start(self._manager, vmid, who, log)
+                await until_installed(self._manager, vmid, log)
 
         return Work("vzrestore" if plan.is_restore else "vzcreate", str(vmid), run)
 

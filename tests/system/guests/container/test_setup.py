@@ -48,6 +48,29 @@ BUSYBOX = {
     "/etc/inittab": "::sysinit:/sbin/openrc sysinit\n"
     + "".join(f"tty{n}::respawn:/sbin/getty 38400 tty{n}\n" for n in (1, 3)),
 }
+ALPINE = {
+    **BUSYBOX,
+    "/sbin/ifquery": "",
+    "/usr/libexec/ifupdown-ng": "",
+    INTERFACES: "auto eth0\niface eth0 inet dhcp\niface eth0 inet6 dhcp\nhostname $(hostname)\n",
+}
+DHCPCD = {**ALPINE, "/sbin/dhcpcd": "", "/etc/runlevels/default/dhcpcd": "", "/etc/init.d/networking": ""}
+NIXOS = {"/sbin/init": "-> /nix/store/a-system/init", "/nix/store": ""}
+SCRIPTS, WICKED, UCI = "/etc/sysconfig/network-scripts", "/etc/sysconfig/network", "/etc/config/network"
+ROCKY_8 = {
+    **SYSTEMD,
+    "/sbin/ifup": "",
+    f"{SCRIPTS}/ifup-eth": "",
+    f"{SCRIPTS}/ifcfg-eth0": "DEVICE=eth0\nBOOTPROTO=dhcp\nDHCP_HOSTNAME=LXC_NAME\n",
+}
+SUSE = {**SYSTEMD, "/sbin/ifup": "", "/usr/sbin/wicked": "", f"{WICKED}/ifcfg-eth0": "BOOTPROTO='dhcp'\n"}
+OPENWRT = {
+    "/sbin/init": "",
+    "/sbin/ifup": "",
+    "/sbin/netifd": "",
+    UCI: "config interface 'wan'\n option ifname 'eth0'\n option proto 'dhcp'\n\n"
+    "config interface wan6\n option device eth0\n option proto dhcpv6\n",
+}
 STATIC = "ip=192.0.2.7/24,gw=192.0.2.1,ip6=2001:db8::7/64,gw6=fe80::1"
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGx zoë@laptop"
 
@@ -133,7 +156,10 @@ def test_network_manager_gets_addresses_and_name_servers() -> None:
     assert settings(started(tree, "ip=dhcp")[CONNECTION])[-4:-2] == ["route1=10.0.0.0/8", "method=auto"]
 
 
-@pytest.mark.parametrize("tree", [IFUPDOWN, BUSYBOX, NETWORKD, NETPLAN, NETWORK_MANAGER])
+@pytest.mark.parametrize(
+    "tree",
+    [IFUPDOWN, BUSYBOX, NETWORKD, NETPLAN, NETWORK_MANAGER, ALPINE, DHCPCD, NIXOS, ROCKY_8, SUSE, OPENWRT],
+)
 @pytest.mark.parametrize("later", ["", "ip=manual", "ip=dhcp,ip6=auto", "ip=192.0.2.8/24,host-managed=1"])
 def test_an_address_that_the_card_has_lost_is_gone(tree: dict[str, str], later: str) -> None:
     first = started(tree, "ip=192.0.2.7/32,gw=198.51.100.1,ip6=2001:db8::7/64")
@@ -147,6 +173,74 @@ def test_an_address_that_the_card_has_lost_is_gone(tree: dict[str, str], later: 
 
 def test_a_container_without_a_network_program_is_told() -> None:
     assert "eth0 gets no address" in started({"/sbin/init": ""})["warnings"]
+    assert not started({"/sbin/init": ""}, "ip=dhcp")["warnings"]
+
+
+@pytest.mark.parametrize("six", ["", ",ip6=dhcp", ",ip6=auto"])
+@pytest.mark.parametrize("tree", [ALPINE, {**ALPINE, "/sbin/dhcpcd": ""}, DHCPCD])
+def test_alpine_starts_no_client_that_flushes_its_fixed_address(tree: dict[str, str], six: str) -> None:
+    after = started(tree, f"ip=192.0.2.7/24{six}")
+    assert "dhcp" not in after[INTERFACES].split() and "address 192.0.2.7/24" in after[INTERFACES]
+    if tree is DHCPCD:
+        assert (
+            "interface eth0\nnoipv4" in after["/etc/dhcpcd.conf"]
+            and "/etc/runlevels/default/networking" in after
+        )
+    elif "dhcp" in six:
+        assert ("up dhcpcd -6" in after[INTERFACES]) != bool(after["warnings"])
+
+
+def test_nixos_gets_its_address_and_name_and_keeps_its_links() -> None:
+    tree = started(NIXOS)
+    assert {"Address=192.0.2.7/24", "DNS=192.0.2.53"} <= {*settings(tree.pop(ETH0))}
+    first = {"/etc/systemd/network/10-kvorum-eth0.network": "-> eth0.network"}
+    assert tree == {**NIXOS, **first, "/etc/hostname": "web\n", "warnings": ""}
+    assert started({**NIXOS, "/etc/hostname": "-> static/hostname"})["/etc/hostname"] == "-> static/hostname"
+
+
+def test_ifcfg_files_get_both_families() -> None:
+    def values(text: str, names: str) -> list[str]:
+        return subprocess.check_output(["sh", "-c", f"{text}echo {names}"], text=True).split()
+
+    names = "$BOOTPROTO $IPADDR $PREFIX $GATEWAY $IPV6ADDR $DHCP_HOSTNAME"
+    expected = ["none", "192.0.2.7", "24", "192.0.2.1", "2001:db8::7/64", "web"]
+    assert values(started(ROCKY_8)[f"{SCRIPTS}/ifcfg-eth0"], names) == expected
+    suse = started({**SUSE, f"{WICKED}/ifroute-eth0": "default 192.0.2.9 - -\n10.0.0.0/8 192.0.2.2 - -\n"})
+    assert values(suse[f"{WICKED}/ifcfg-eth0"], "$BOOTPROTO $IPADDR $IPADDR_6") == [
+        "static",
+        "192.0.2.7/24",
+        "2001:db8::7/64",
+    ]
+    routes = ["10.0.0.0/8 192.0.2.2 - -", "default 192.0.2.1 - eth0", "default fe80::1 - eth0"]
+    assert settings(suse[f"{WICKED}/ifroute-eth0"]) == routes
+
+
+def test_openwrt_gets_addresses_unless_its_owner_has_set_the_card_up() -> None:
+    _, wan, wan6 = started(OPENWRT)[UCI].split("config interface")
+    assert {"'wan'", "option proto 'static'", "option ipaddr '192.0.2.7/24'"} <= {*settings(wan)}
+    assert {"option proto 'static'", "option ip6gw 'fe80::1'"} <= {*settings(wan6)}
+    assert started(OPENWRT, "ip=dhcp")[UCI] == OPENWRT[UCI]
+    assert "option device 'eth0'" in started({**OPENWRT, UCI: ""})[UCI]
+    for own in (OPENWRT[UCI].replace("'dhcp'", "pppoe"), "config device\n list ports 'eth0'\n"):
+        after = started({**OPENWRT, UCI: own})
+        assert after[UCI] == own and "eth0 keeps the settings" in after["warnings"]
+
+
+@needs_root
+@pytest.mark.parametrize("name", ["debian-13-standard_1_amd64.tar.xz", "own.tar"])
+async def test_only_a_standard_template_installs_packages(tmp_path: Path, name: str) -> None:
+    tree = Tree(Volume(make_tree(tmp_path, {**NETWORKD, "/usr/bin/apt-get": ""})))
+    await inside.personalise(tree, log := Lines(), ssh_keys=KEY, template=name)
+    assert await inside.set_up(tree, config(), log) == (not log.warnings) == ("standard" in name)
+
+
+@needs_root
+async def test_a_new_systemd_without_distrobuilders_generator_is_told_about_nesting(tmp_path: Path) -> None:
+    tree = Tree(Volume(make_tree(tmp_path, {**NETWORKD, "/usr/bin/run0": ""})))
+    for more in ("", "features: nesting=1\n"):
+        await inside.set_up(tree, config(more=more), log := Lines(), has_apparmor=True)
+        assert ("--features nesting=1" in log.text) == (not more)
+        assert (tmp_path / "etc/systemd/system.conf.d/10-kvorum.conf").exists() == (not more)
 
 
 def test_names_replace_the_templates_and_keep_the_users() -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvorum.container.inside.files import Files, Plan
-from kvorum.container.inside.network import ifupdown, network_manager, networkd
+from kvorum.container.inside.network import ifcfg, ifupdown, network_manager, networkd, uci
 from kvorum.container.inside.network.model import Family, Interface
 from kvorum.container.inside.system import SYSTEMD, UNITS
 from kvorum.core.resolver import Resolver
@@ -25,8 +25,17 @@ _NETWORK_MANAGER = (
     f"{UNITS}/multi-user.target.wants/NetworkManager.service",
     "/etc/runlevels/default/networkmanager",
 )
-READ = (*ifupdown.READ, *networkd.READ, *network_manager.READ)
-SEEN = (*_IFUP, *_NETWORKD, *_NETWORKING, *_NETWORK_MANAGER, *ifupdown.SEEN, *networkd.SEEN)
+READ = (*ifupdown.READ, *networkd.READ, *network_manager.READ, *ifcfg.READ, *uci.READ)
+SEEN = (
+    *_IFUP,
+    *_NETWORKD,
+    *_NETWORKING,
+    *_NETWORK_MANAGER,
+    *ifupdown.SEEN,
+    *networkd.SEEN,
+    *ifcfg.SEEN,
+    *uci.SEEN,
+)
 
 
 def manager(files: Files, interfaces: Sequence[Interface]) -> str:
@@ -34,29 +43,42 @@ def manager(files: Files, interfaces: Sequence[Interface]) -> str:
 
     Templates often have several. An enabled one that has settings for a card goes first.
     """
+    if files.has(*uci.SEEN):
+        return "uci"
     is_enabled = not files.has(*SYSTEMD) or any(path in files.entries for path in _NETWORKING)
     has_ifupdown = files.has(*_IFUP) and is_enabled
     if has_ifupdown and ifupdown.names(files) & {each.name for each in interfaces}:
         return "ifupdown"
     if any(path in files.entries for path in _NETWORK_MANAGER):
         return "NetworkManager"
+    if files.has(*ifcfg.SEEN) and not (files.has(*_NETWORKD) and networkd.has_settings(files)):
+        return "ifcfg"
     if files.has(*_NETWORKD) and (networkd.has_settings(files) or not has_ifupdown):
         return "networkd"
     return "ifupdown" if has_ifupdown else ""
 
 
-def plan_network(plan: Plan, interfaces: Sequence[Interface], resolver: Resolver) -> None:
+def plan_network(
+    plan: Plan, interfaces: Sequence[Interface], resolver: Resolver, hostname: str, *, is_nixos: bool
+) -> None:
     """Write the addresses of the container's cards."""
     ours = [each for each in interfaces if each.families]
-    match manager(plan.files, interfaces):
+    fixed = [each.name for each in ours if any(family.is_static for family in each.families)]
+    match "nixos" if is_nixos else manager(plan.files, interfaces):
+        case "nixos":
+            networkd.plan_nixos(plan, ours, resolver)
+        case "ifcfg":
+            ifcfg.plan_files(plan, ours, hostname)
+        case "uci":
+            uci.plan_files(plan, ours)
         case "ifupdown":
             ifupdown.plan_files(plan, ours)
         case "networkd":
             networkd.plan_files(plan, ours)
         case "NetworkManager":
             network_manager.plan_files(plan, ours, resolver)
-        case _ if ours:
+        case _ if fixed:  # templates use DHCP by themselves
             plan.warnings.append(
-                f"{ours[0].name} gets no address, because the container has none of ifupdown, "
-                "systemd-networkd and NetworkManager. Install one of them, or add host-managed=1 to the card."
+                f"{fixed[0]} gets no address from its settings, because Kvorum does not know the container's "
+                "network program. Add host-managed=1 to the card."
             )

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Sequence
+from dataclasses import replace
 
-from kvorum.container.inside.files import BEGIN, END, Files, Plan, around_ours, lines_of, text_of
+from kvorum.container.inside.files import BEGIN, END, Files, Plan, around_ours, lines_of, text_of, with_ours
 from kvorum.container.inside.network.model import Family, Interface
 
 _MAIN = "/etc/network/interfaces"
 _PARTS = "/etc/network/interfaces.d/*"
 _IFQUERY = ("/sbin/ifquery", "/usr/sbin/ifquery")  # all but BusyBox have it
-READ = (_MAIN, _PARTS)
-SEEN = _IFQUERY
+_NG, _DHCPCD = "/usr/libexec/ifupdown-ng", ("/sbin/dhcpcd", "/usr/sbin/dhcpcd")
+_DHCPCD_FILE, _NETWORKING = "/etc/dhcpcd.conf", "/etc/init.d/networking"
+_LEVELS = ("/etc/runlevels/default", "/etc/runlevels/boot")
+READ = (_MAIN, _PARTS, _DHCPCD_FILE)
+SEEN = (*_IFQUERY, _NG, *_DHCPCD, _NETWORKING, *(f"{each}/*" for each in _LEVELS))
 _FAMILIES = {4: "inet", 6: "inet6"}
 _STARTS = ("iface", "auto", "allow-", "mapping", "source", "rename", "no-auto-down", "no-scripts")
 _OUR_OPTIONS = ("address", "netmask", "gateway", "broadcast", "network")
@@ -30,13 +34,13 @@ def names(files: Files) -> set[str]:
 
 def plan_files(plan: Plan, interfaces: Sequence[Interface]) -> None:
     files = plan.files
-    is_busybox = not files.has(*_IFQUERY)
     wanted = {
-        (each.name, _FAMILIES[family.version]): family for each in interfaces for family in each.families
+        (each.name, _FAMILIES[family.version]): _stanza(plan, each, family)
+        for each in _without_dhcpcds(plan, interfaces)
+        for family in _families(files, each)
     }
-    if is_busybox and any(family == Family(6, "dhcp") for family in wanted.values()):
-        plan.warnings.append("ip6=dhcp works like ip6=auto, because the container's BusyBox has no DHCPv6.")
-    edited = {path: _edited(files.text(path), wanted, is_busybox) for path in _paths(files)}
+    cards = dict.fromkeys(name for name, _ in wanted)
+    edited = {path: _edited(files.text(path), wanted) for path in _paths(files)}
     main = edited[_MAIN]
     if wanted and not main:
         main += ["auto lo", "iface lo inet loopback"]
@@ -44,11 +48,9 @@ def plan_files(plan: Plan, interfaces: Sequence[Interface]) -> None:
     automatic = {
         name for words in everything if words[:1] in (["auto"], ["allow-auto"]) for name in words[1:]
     }
-    for interface in interfaces:
-        added = [] if interface.name in automatic else [f"auto {interface.name}"]
-        for (name, _), family in wanted.items():
-            if name == interface.name:
-                added += _stanza(name, family, is_busybox)
+    for card in cards:
+        added = [] if card in automatic else [f"auto {card}"]
+        added += [line for (name, _), stanza in wanted.items() if name == card for line in stanza]
         main += ["", *added] if added else []
     for path, lines in edited.items():
         if lines != lines_of(files.text(path)):
@@ -61,7 +63,7 @@ def _paths(files: Files) -> list[str]:
     return [_MAIN, *(files.matching(_PARTS) if has_parts else ())]
 
 
-def _edited(text: str, wanted: dict[tuple[str, str], Family], is_busybox: bool) -> list[str]:
+def _edited(text: str, wanted: dict[tuple[str, str], list[str]]) -> list[str]:
     """Returns a file's new lines. The families that have got their stanza are removed from ``wanted``."""
     blocks: list[list[str]] = [[""]]
     for line in lines_of(text):
@@ -74,7 +76,7 @@ def _edited(text: str, wanted: dict[tuple[str, str], Family], is_busybox: bool) 
         words = [*head.split(), "", "", ""]
         name, family = words[1], words[2] or "inet"
         if words[0] == "iface" and (name, family) in wanted:
-            lines += [*_stanza(name, wanted.pop((name, family)), is_busybox), *_own(options)]
+            lines += [*wanted.pop((name, family)), *_own(options)]
         elif words[0] == "iface" and _MARK in options:
             if not any(map(str.strip, _own(options))):
                 released.add(name)
@@ -95,11 +97,64 @@ def _own(options: list[str]) -> list[str]:
     return [line for line in lines if line != _MARK and "".join(line.split()[:1]) not in _OUR_OPTIONS]
 
 
-def _stanza(name: str, family: Family, is_busybox: bool) -> list[str]:
-    method = "static" if family.is_static else family.address
-    if is_busybox and family.version == 6 and not family.is_static:
-        method = "manual"  # the kernel takes the router's advertisements by itself
-    options = []
+def _without_dhcpcds(plan: Plan, interfaces: Sequence[Interface]) -> Sequence[Interface]:
+    """Returns the cards for ifupdown. Where OpenRC runs dhcpcd, ifupdown gets only fixed addresses."""
+    files = plan.files
+    enabled = {path.rpartition("/")[2] for level in _LEVELS for path in files.matching(f"{level}/*")}
+    if "dhcpcd" not in enabled:
+        return interfaces
+    fixed = [replace(each, families=tuple(f for f in each.families if f.is_static)) for each in interfaces]
+    lines = [
+        line
+        for each in fixed
+        if each.family(4)
+        for line in (f"interface {each.name}", "noipv4", "nohook resolv.conf")
+    ]
+    plan.write(_DHCPCD_FILE, text_of(with_ours(lines_of(files.text(_DHCPCD_FILE)), lines)))
+    if any(each.families for each in fixed) and "networking" not in enabled and files.has(_NETWORKING):
+        plan.link(f"{_LEVELS[0]}/networking", _NETWORKING)
+    return fixed
+
+
+def _families(files: Files, interface: Interface) -> tuple[Family, ...]:
+    """Returns a card's families. Beside a fixed address, ifupdown-ng's ``inet6 dhcp`` is always ours."""
+    if not files.has(_NG) or interface.family(6) or not _has_fixed_ipv4(interface):
+        return interface.families
+    lines = [line for path in _paths(files) for line in lines_of(files.text(path))]
+    for head, following in zip(lines, [*lines[1:], ""], strict=False):
+        words = head.split()
+        if words[:3] == ["iface", interface.name, "inet6"] and ("dhcp" in words[3:] or following == _MARK):
+            return (*interface.families, Family(6, "auto"))
+    return interface.families
+
+
+def _has_fixed_ipv4(interface: Interface) -> bool:
+    return any(each.version == 4 and each.is_static for each in interface.families)
+
+
+def _dynamic_ipv6(plan: Plan, interface: Interface, method: str) -> tuple[str, list[str]]:
+    """Returns the method and the options for BusyBox and ifupdown-ng.
+
+    ifupdown-ng ignores the family, so its ``dhcp`` would start a client for IPv4, which flushes the card.
+    With ``manual``, the kernel takes the router's advertisements by itself.
+    """
+    name = interface.name
+    if method == "dhcp" and not plan.files.has(*_DHCPCD):
+        plan.warnings.append(
+            f"{name}: ip6=dhcp works like ip6=auto until you install dhcpcd in the container."
+        )
+    elif method == "dhcp" and plan.files.has(_NG) and not _has_fixed_ipv4(interface):
+        return method, []
+    elif method == "dhcp":
+        return "manual", [BEGIN, f"up dhcpcd -6 -b -C resolv.conf {name}", f"down dhcpcd -6 -k {name}", END]
+    return "manual", []
+
+
+def _stanza(plan: Plan, interface: Interface, family: Family) -> list[str]:
+    name, is_busybox = interface.name, not plan.files.has(*_IFQUERY)
+    method, options = "static" if family.is_static else family.address, list[str]()
+    if family.version == 6 and not family.is_static and (is_busybox or plan.files.has(_NG)):
+        method, options = _dynamic_ipv6(plan, interface, method)
     if family.is_static and is_busybox:
         address = ipaddress.ip_interface(family.address)
         netmask = address.netmask if family.version == 4 else address.network.prefixlen

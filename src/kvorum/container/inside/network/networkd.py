@@ -10,12 +10,14 @@ from collections.abc import Sequence
 from kvorum.container.inside.files import BEGIN, END, Files, Plan, around_ours, lines_of, text_of
 from kvorum.container.inside.network.model import Interface
 from kvorum.container.inside.system import UNITS
+from kvorum.core.resolver import Resolver
 
 _FOLDER = "/etc/systemd/network"
 _NETPLAN = "/etc/netplan/*.yaml"
 _SERVICE = "systemd-networkd.service"
 _ENABLED = f"{UNITS}/multi-user.target.wants/{_SERVICE}"
 _IGNORED = f"{_FOLDER}/.pve-ignore.*"
+_FIRST = f"{_FOLDER}/10-kvorum-"
 READ = (f"{_FOLDER}/*.network",)
 SEEN = (_NETPLAN, _ENABLED, _IGNORED, f"/usr/lib/systemd/system/{_SERVICE}")
 
@@ -26,10 +28,35 @@ def has_settings(files: Files) -> bool:
 
 def plan_files(plan: Plan, interfaces: Sequence[Interface]) -> None:
     files = plan.files
+    if _plan_cards(plan, interfaces) and _ENABLED not in files.entries:
+        plan.link(_ENABLED, f"{'/usr' if files.has(SEEN[-1]) else ''}/lib/systemd/system/{_SERVICE}")
+
+
+def plan_nixos(plan: Plan, interfaces: Sequence[Interface], resolver: Resolver) -> None:
+    """Like ``plan_files``. NixOS enables its own units, and makes resolv.conf from networkd's servers.
+
+    At its boot, linuxcontainers.org's template adds 50-eth0.network with DHCP. A link that sorts before that
+    file lets a fixed address win.
+    """
+    names = [*(f"DNS={each}" for each in resolver.servers), *(f"Domains={each}" for each in resolver.domains)]
+    links = {
+        f"{_FIRST}{each.name}.network": f"{each.name}.network"
+        for each in _plan_cards(plan, interfaces, names)
+        if any(family.is_static for family in each.families)
+    }
+    for path in sorted({*plan.files.matching(f"{_FIRST}*")} - links.keys()):
+        plan.remove(path)
+    for path, target in links.items():
+        plan.link(path, target)
+
+
+def _plan_cards(plan: Plan, interfaces: Sequence[Interface], more: Sequence[str] = ()) -> list[Interface]:
+    """Write the cards' files, with ``more`` lines for [Network]. Returns the cards that are ours."""
+    files = plan.files
     wanted = {f"{_FOLDER}/{each.name}.network": each for each in interfaces}
     for path in files.matching(READ[0]):
         before, after = around_ours(lines_of(files.text(path)))
-        if path not in wanted and after is not None:
+        if path not in wanted and after is not None and not path.startswith(_FIRST):
             name = path.removeprefix(f"{_FOLDER}/").removesuffix(".network")
             if [line for line in (*before, *after) if line.strip()] == _match(name):
                 plan.remove(path)
@@ -41,11 +68,10 @@ def plan_files(plan: Plan, interfaces: Sequence[Interface]) -> None:
         path: each for path, each in wanted.items() if not files.has(f"{_IGNORED[:-1]}{each.name}.network")
     }
     for path, interface in ours.items():
-        plan.write(path, network_file(files.text(path), interface), follows_link=False)
+        plan.write(path, network_file(files.text(path), interface, more), follows_link=False)
         if files.matching(_NETPLAN):  # networkd would take netplan's file, because its name sorts first
             plan.link(_netplans(interface.name), "/dev/null")
-    if ours and _ENABLED not in files.entries:
-        plan.link(_ENABLED, f"{'/usr' if files.has(SEEN[-1]) else ''}/lib/systemd/system/{_SERVICE}")
+    return list(ours.values())
 
 
 def _netplans(name: str) -> str:
@@ -56,7 +82,7 @@ def _match(name: str) -> list[str]:
     return ["[Match]", f"Name={name}"]
 
 
-def network_file(old: str, interface: Interface) -> str:
+def network_file(old: str, interface: Interface, more: Sequence[str] = ()) -> str:
     """Returns a card's file. When it first gets our block, it loses the addresses that the block replaces."""
     before, after = around_ours(lines_of(old))
     if after is None:
@@ -76,7 +102,7 @@ def network_file(old: str, interface: Interface) -> str:
         network.append(f"IPv6AcceptRA={'no' if six.is_static else 'yes'}")
     # A DHCP server's reservations go by the MAC address. [Network] is last, for lines that people append.
     client = ["[DHCPv4]", "ClientIdentifier=mac"] if "ipv4" in dynamic else []
-    return text_of([*before, BEGIN, *client, *routes, "[Network]", *network, END, *(after or ())])
+    return text_of([*before, BEGIN, *client, *routes, "[Network]", *network, *more, END, *(after or ())])
 
 
 def _without_addresses(lines: list[str], interface: Interface) -> list[str]:

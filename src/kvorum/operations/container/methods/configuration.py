@@ -15,7 +15,7 @@ from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.config.changes import ConfigChange, pending_notices
+from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.container_config import ROOT, ContainerConfig, environment
 from kvorum.guests.container_config.meanings import meaning
 from kvorum.guests.container_config.options import SCHEMA
@@ -221,7 +221,6 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     ctx.warnings.extend(
         await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or "", variables=variables)
     )
-    ctx.warnings.extend(pending_notices(manager.registry.container_config(p.vmid), change))
     if any(key.startswith(("mp", "dev")) for key in settings):
         missing = obstacles.missing_files(manager.registry.container_config(p.vmid).applied())
         ctx.warnings.extend(await asyncio.to_thread(lambda: list(missing)))

@@ -31,7 +31,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle import power, power_requests
-from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.container_runner import ContainerRunner, until_installed
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import ContainerPath
 
@@ -167,11 +167,12 @@ async def start(ctx: Context, p: StartParameters) -> Work:
     """Start a container. Its pending changes take effect."""
     work = power.submit(ctx.service(GuestManager), _operation(ctx, Kind.START, p))
 
-    async def with_log(log: TaskLog) -> None:
-        with ctx.service(ContainerRunner).debugging(p.vmid):
+    async def run(log: TaskLog) -> None:
+        with ctx.service(ContainerRunner).debugging(p.vmid) if p.debug else contextlib.nullcontext():
             await work.run(log)
+        await until_installed(ctx.service(GuestManager), p.vmid, log)
 
-    return dataclasses.replace(work, run=with_log) if p.debug else work
+    return dataclasses.replace(work, run=run)
 
 
 @method("POST", f"{_BASE}/status/stop", permission=_POWER, where=Where.NODE, protected=True, task=True,
