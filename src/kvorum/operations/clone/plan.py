@@ -12,7 +12,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, parse_drives
-from kvorum.guests.container_config import ROOT, Card, ContainerConfig, Source
+from kvorum.guests.container_config import ROOT, Card, ContainerConfig, Source, program_lines
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.operations.volumes.creation import MAC_PREFIX, random_mac, with_generated_values
 
@@ -167,3 +167,9 @@ def _new_machine(
         settings["vmgenid"] = str(uuid.uuid4())
     settings["name"] = options.name or f"Copy-of-VM-{settings.get('name', options.vmid)}"
     return settings
+
+
+def without_root_lines(config: GuestConfig) -> GuestConfig:
+    """Returns a container with only the raw lines of its program and of its id map."""
+    own, others = program_lines.split(tree.raw_lines(config), privileged=not config.flag("unprivileged"))
+    return tree.with_raw_lines(config, (*own, *(line for line in others if line.key == "lxc.idmap")))

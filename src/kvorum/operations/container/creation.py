@@ -32,8 +32,7 @@ from kvorum.operations.container.new_volumes import NewVolumes
 from kvorum.operations.container.variables import refusal_by_peers
 from kvorum.operations.destroy import Removal
 from kvorum.operations.parameters import LONGEST_SETTING
-from kvorum.operations.rights import Request, check_rights
-from kvorum.operations.rights.containers import check_whole
+from kvorum.operations.rights import Request, check_image, check_rights
 from kvorum.operations.volumes.creation import random_mac
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.storage import Storages
@@ -96,7 +95,7 @@ def check_added(
                 "allowed; use another image"
             )
     after = config.edit(added)
-    check_whole(ctx, after.settings, after.raw, config)
+    check_image(ctx, config, after)
     if not (refusal := refusal_by_peers(ctx.store, added.get("env", ""))):
         return dict(added)
     plain = {name: value for name, value in after.env.items() if not environment.is_dotted(name)}

@@ -20,8 +20,7 @@ from kvorum.operations.container.creation import Creation, Plan, with_macs
 from kvorum.operations.container.restore_plan import plan_of
 from kvorum.operations.rate import RateLimiter, rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
-from kvorum.operations.rights import Request, check_target, kept_for_root
-from kvorum.operations.rights.containers import with_root_lines
+from kvorum.operations.rights import Request, check_target, kept_for_root, with_lines_kept_for_root
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import StorageEntry, Storages, identities
 
@@ -100,11 +99,7 @@ async def work(
             f"{key}: the container keeps this setting, because only root can remove it" for key in kept
         ]
         config = config.edit(kept)
-    if (
-        present is not None
-        and not ctx.identity.is_root
-        and (whole := with_root_lines(config, present)) != config
-    ):
+    if present is not None and (whole := with_lines_kept_for_root(ctx, config, present)) != config:
         warnings.append("the container keeps its raw lines, because only root can remove them")
         config = whole
     config = config.edit(with_macs(config.settings, mac_prefix(ctx)))

@@ -7,6 +7,22 @@ An API method describes its request, and never checks a setting or a volume itse
 Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
 """
 
-from kvorum.operations.rights.requests import MAY_CLONE, Request, check_rights, check_target, kept_for_root
+from kvorum.operations.rights.requests import (
+    MAY_CLONE,
+    Request,
+    check_image,
+    check_rights,
+    check_target,
+    kept_for_root,
+    with_lines_kept_for_root,
+)
 
-__all__ = ["MAY_CLONE", "Request", "check_rights", "check_target", "kept_for_root"]
+__all__ = [
+    "MAY_CLONE",
+    "Request",
+    "check_image",
+    "check_rights",
+    "check_target",
+    "kept_for_root",
+    "with_lines_kept_for_root",
+]

@@ -10,6 +10,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import RawLine
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.interface import AllOf, AnyOf, Context, Privilege
 from kvorum.operations.rights import containers, settings, volumes
@@ -103,6 +104,16 @@ def kept_for_root(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> 
     if config.type is GuestType.CONTAINER:
         return containers.only_root_removes(new, config)
     return settings.only_root_removes(new, config)
+
+
+def with_lines_kept_for_root(ctx: Context, new: ContainerConfig, config: ContainerConfig) -> ContainerConfig:
+    """Like ``kept_for_root``, for a container's raw lines. Returns ``new`` with them."""
+    return new if ctx.identity.is_root else containers.with_root_lines(new, config)
+
+
+def check_image(ctx: Context, before: ContainerConfig, after: ContainerConfig) -> None:
+    """Raise ``PermissionDenied`` unless the caller may set what an image adds to a checked request."""
+    containers.check_whole(ctx, after.settings, after.raw, before)
 
 
 def _create(ctx: Context, request: Request) -> None:

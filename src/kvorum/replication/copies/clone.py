@@ -19,7 +19,6 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import program_lines
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
@@ -142,8 +141,7 @@ def cloned(
         return clones.cloned(config, newid, disks, file, name)
     name = name or f"Test-of-{config.name.partition('.')[0]}"[:63].rstrip("-")
     new = plan.clone_of(config, plan.CloneOptions(config.vmid, newid, name=name), file)
-    own, others = program_lines.split(tree.raw_lines(new), privileged=not new.flag("unprivileged"))
-    new = tree.with_raw_lines(new, (*own, *(line for line in others if line.key == "lxc.idmap")))
+    new = plan.without_root_lines(new)
     omitted = frozenset(
         key
         for key, value in new.settings.items()
