@@ -69,7 +69,7 @@ class Health:
 
     async def pool_problems(self, node: str) -> list[Problem]:
         """Returns an entry for each ZFS pool that has lost a disk, or has had errors."""
-        found = []
+        found: list[Problem] = []
         for pool, state in (await zpool.states(self._tools)).items():
             status = await self._tools.run("zpool", "status", pool, check=False)
             found += judge_pool(node, pool, state, status)
