@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 import pytest
 from container_files import make_tree
+from image_servers import entry, oci_archive, tar_of
 from three_nodes import ThreeNodes
 
 from kvorum.container.volumes import ContainerVolumes, Mounted
@@ -106,6 +107,17 @@ async def create(
         subprocess.run(["tar", "-cf", archive, "-C", folder, "."], check=True)
     wanted = {"vmid": vmid, "ostemplate": str(archive), "rootfs": f"{storage}:0.03125", **settings}
     await cluster.run("POST", f"/nodes/{node}/lxc", wanted)
+
+
+def image(cluster: ThreeNodes, release: int, size_bytes: int = 0) -> str:
+    """Returns the path of an OCI image. Its volume /data is a link to /var/data."""
+    link = entry("data", type=b"2", linkname="/var/data")
+    layer = tar_of(
+        entry("release", b"%d" % release), entry("var/data/"), link, entry("app", bytes(size_bytes))
+    )
+    process = {"Cmd": ["/app"], "Env": [f"RELEASE={release}"], "Volumes": {"/data": {}, "/missing": {}}}
+    (archive := cluster.root / f"app_{release}.tar").write_bytes(oci_archive([layer], process))
+    return str(archive)
 
 
 def mounted(cluster: ThreeNodes, node: str, vmid: int = 200) -> Mapping[str, Mounted]:

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kvorum.container import inside
-from kvorum.container.templates import oci
+from kvorum.container import image_roots, inside
+from kvorum.container.templates import image_record, oci
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import ContainerConfig
@@ -56,6 +56,13 @@ class FromTemplate:
         )
         for warning in warnings:
             log.warn(warning)
+        record = image_record.of_image(image, files.text("/etc/passwd"), files.text("/etc/group"))
+        await image_roots.write_record(tree, record)
+        mounted = tuple(f"{mount.path}/" for mount in config.mounts.values())
+        if bare := [path for path in record.volumes if not f"{path}/".startswith(mounted)]:
+            log.line(
+                f"The image's data in {', '.join(bare)[:400]} has no mount point. An update gives it one."
+            )
         return settings
 
 

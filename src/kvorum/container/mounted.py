@@ -11,7 +11,7 @@ from kvorum.guests.registry import MOUNTED
 
 _NEED_VOLUMES_AT_REST = frozenset({
     Kind.CLONE, Kind.DESTROY, Kind.MIGRATE, Kind.MOVE_DISK, Kind.REASSIGN_DISK, Kind.RESIZE, Kind.RESTORE,
-    Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT, Kind.SNAPSHOT, Kind.TEMPLATE,
+    Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT, Kind.SNAPSHOT, Kind.TEMPLATE, Kind.CHANGE_IMAGE,
 })  # fmt: skip
 
 

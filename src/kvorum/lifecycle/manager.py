@@ -241,28 +241,32 @@ class GuestManager:
         set, this method stops the guest. Otherwise, the method raises ``GuestError``. After ``WritesLost``,
         the guest is off.
         """
-        vmid, force = operation.vmid, operation.force
         async with self.gate.hold(operation):
-            guest, watcher = self.require_running(vmid), self._watchers.get(vmid)
-            timeout_s = SHUTDOWN_TIMEOUT_S if operation.timeout is None else operation.timeout
-            await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
-            type = guest.config.type
-            if guest.hang:
-                if not force:
-                    raise DeadlineExceeded(guest.hang)
-                log_line(f"{type.label(vmid)} does not answer; killing it")
-                timeout_s, is_off = 0.0, False
-            else:
-                is_off = await self.runner(type).shut_down(guest, timeout_s)
-            if not is_off:
-                if not force:
-                    raise GuestError(
-                        f"{type.label(vmid)} quit/powerdown failed - got timeout after {timeout_s:g} s; run "
-                        f"'{type.command} stop {vmid}' to stop the {type.noun} at once"
-                    ).because(ErrorCode.SHUTDOWN_TIMED_OUT, vmid=vmid, seconds=f"{timeout_s:g}")
-                await guest.stop("stopped by request")
-            if loss := await _cleaned_up(watcher):
-                raise loss
+            await self.shut_down_held(operation, log_line)
+
+    async def shut_down_held(self, operation: Operation, log_line: LogLine) -> None:
+        """Like ``shutdown``, as a step of an operation that holds the guest (``Gate.hold``)."""
+        vmid, force = operation.vmid, operation.force
+        guest, watcher = self.require_running(vmid), self._watchers.get(vmid)
+        timeout_s = SHUTDOWN_TIMEOUT_S if operation.timeout is None else operation.timeout
+        await hooks.run_or_warn(self.storages, guest.config, Phase.PRE_STOP, log_line)
+        type = guest.config.type
+        if guest.hang:
+            if not force:
+                raise DeadlineExceeded(guest.hang)
+            log_line(f"{type.label(vmid)} does not answer; killing it")
+            timeout_s, is_off = 0.0, False
+        else:
+            is_off = await self.runner(type).shut_down(guest, timeout_s)
+        if not is_off:
+            if not force:
+                raise GuestError(
+                    f"{type.label(vmid)} quit/powerdown failed - got timeout after {timeout_s:g} s; run "
+                    f"'{type.command} stop {vmid}' to stop the {type.noun} at once"
+                ).because(ErrorCode.SHUTDOWN_TIMED_OUT, vmid=vmid, seconds=f"{timeout_s:g}")
+            await guest.stop("stopped by request")
+        if loss := await _cleaned_up(watcher):
+            raise loss
 
     async def suspend(self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False) -> None:
         """Pause the guest and keep its memory. Does nothing if it is paused."""

@@ -82,6 +82,12 @@ async def pull(request: web.Request) -> web.Response:
     return store_file(request, "vztmpl", f"{name}.tar", 50 << 20)
 
 
+async def change_image(request: web.Request) -> web.Response:
+    vmid, guest = fake_vms.guest_of(request)
+    kind = f"vz{request.match_info['action']}image"
+    return data(request.app[WORLD].begin(guest["node"], kind, vmid, ["shutting down"], lambda: None))
+
+
 async def tags(request: web.Request) -> web.Response:
     return data(["alpine", "latest"])
 
@@ -119,6 +125,7 @@ def add_routes(app: web.Application, api: str) -> None:
         web.get(f"{container}/interfaces", interfaces),
         web.post(f"{container}/termproxy", fake_vms.offer_console),
         web.get(f"{container}/vncwebsocket", fake_vms.console),
+        web.post(f"{api}/kvorum/nodes/{{node}}/lxc/{{vmid}}/{{action:update|revert}}-image", change_image),
         web.get(f"{node}/aplinfo", catalogue),
         web.post(f"{node}/aplinfo", download),
         web.get(f"{node}/query-oci-repo-tags", tags),

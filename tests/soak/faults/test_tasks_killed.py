@@ -550,6 +550,8 @@ NOT_KILLED = {
     ),
     "POST /nodes/{node}/lxc/{vmid}/migrate": "the same task as for a VM; its restart is not killed yet",
     "PUT /nodes/{node}/lxc/{vmid}/resize": "it can be repeated; not killed yet",
+    "POST /kvorum/nodes/{node}/lxc/{vmid}/update-image": "test_container_images.py cuts the power",
+    "POST /kvorum/nodes/{node}/lxc/{vmid}/revert-image": "the same task as for an update",
     "POST /kvorum/nodes/{node}/lxc/{vmid}/convert": "its new volumes are recorded first; not killed yet",
     **{
         f"POST /kvorum/nodes/{{node}}/lxc/{{vmid}}/{action}": "a finisher releases the mounts; not killed yet"

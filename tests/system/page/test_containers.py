@@ -260,3 +260,16 @@ def test_a_storage_gets_templates_and_images_and_restores_a_container(page: Page
     page.get_by_role("dialog").get_by_label("Storage").select_option("local")
     sent = {"vmid": "103", "ostemplate": backup, "restore": "1", "storage": "local", "unique": "1"}
     assert save(page, server, "Restore") == sent and last_request(server)[1] == "/nodes/pve/lxc"
+
+
+def test_an_application_gets_a_newer_image_and_goes_back(page: Page, server: Any) -> None:
+    image, old = "local:vztmpl/nginx_latest.tar", "local:130/vm-130-disk-1.raw"
+    server.world.volumes.append({"volid": image, "content": "vztmpl", "format": "raw", "size": 1})
+    server.world.details[130].settings |= {"entrypoint": "nginx", "unused0": f"{old},previous=1"}
+    visit(page, "130/resources")
+    row(page, "Root volume").get_by_role("button", name="Update image").click()
+    page.locator("#field-ostemplate").select_option(image)
+    assert save(page, server, "Update image") == {"ostemplate": image, "prune": "0"}
+    row(page, "Previous image").get_by_role("button", name="Go back").click()
+    save(page, server, "Go back")
+    assert last_request(server) == ("POST", f"/kvorum{PATH}/revert-image", {"volume": "unused0"})

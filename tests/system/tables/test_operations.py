@@ -203,7 +203,7 @@ class Container(Guest):
         return f"/nodes/{self.node}/lxc/100"
 
     async def create_both(self) -> None:
-        await plain_containers.create(self.cluster, 100, "shared", onboot=1, memory=16)
+        await plain_containers.create(self.cluster, 100, "shared", onboot=1, memory=16, entrypoint="/app")
         await self.call("POST", "move_volume", volume="rootfs", storage=self.storage, format="qcow2")
         await self.cluster.store.write("nodes/n1/lxc/101.conf", "unprivileged: 1\n")
 
@@ -440,6 +440,12 @@ async def restore(guest: Guest) -> None:
     await guest.call("POST", "/nodes/NODE/qemu", vmid=100, force=1, archive=await guest.newest_backup())
 
 
+async def update_image(guest: Guest) -> None:
+    await guest.call(
+        "POST", f"{OWN}/lxc/100/update-image", ostemplate=plain_containers.image(guest.cluster, 1)
+    )
+
+
 async def restore_container(guest: Guest) -> None:
     backup = await guest.newest_backup()
     await guest.call("POST", "/nodes/NODE/lxc", vmid=100, force=1, restore=1, ostemplate=backup)
@@ -577,6 +583,7 @@ WAYS = [
     Way(by(REPLICATION, K.CLEAN_UP), "stopped", migration("migrate"), Is.REPLICATED),
     Way(by(USER, K.TAKE_OVER), "stopped", take_over, Is.REPLICATED),
     Way(by(RECOVERY, K.TAKE_OVER), "stopped", fail_over, Is.REPLICATED),
+    Way(by(USER, K.CHANGE_IMAGE), "stopped", update_image),
     Way(by(USER, K.TEMPLATE), "stopped", api("POST", "template")),
     Way(by(USER, K.DESTROY), "stopped", api("DELETE", "")),
 ]

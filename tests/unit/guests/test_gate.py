@@ -56,7 +56,9 @@ async def test_only_a_few_kinds_run_without_quorum(kind: Kind) -> None:
 
 
 @pytest.mark.parametrize(
-    "kind", [kind for kind in Kind if kind not in (Kind.READ_DISKS, Kind.FILE_SYSTEMS)], ids=lambda k: k.name
+    "kind",
+    [kind for kind in Kind if kind not in (Kind.READ_DISKS, Kind.FILE_SYSTEMS, Kind.CHANGE_IMAGE)],
+    ids=lambda k: k.name,
 )
 async def test_a_reader_gives_way_to_whatever_needs_the_disks(kind: Kind) -> None:
     fast_forward(1000)

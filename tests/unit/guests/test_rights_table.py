@@ -141,6 +141,14 @@ WAYS = {
     "import a disk": Way(
         Kind.IMPORT_DISK, f"POST /kvorum{VM}/import-disk", {"source": "/a", "storage": "local"}
     ),
+    "update an image": Way(
+        Kind.CHANGE_IMAGE,
+        "POST /kvorum/nodes/{node}/lxc/{vmid}/update-image",
+        {"vmid": 777, "ostemplate": "a"},
+    ),
+    "revert an image": Way(
+        Kind.CHANGE_IMAGE, "POST /kvorum/nodes/{node}/lxc/{vmid}/revert-image", {"vmid": 777}
+    ),
     "migrate": Way(Kind.MIGRATE, f"POST {VM}/migrate", {"target": "n2"}),
 }
 BRINGS_NOTHING = {
@@ -190,6 +198,7 @@ async def test_each_way_passes_the_check_of_its_kind(
     monkeypatch.setattr("kvorum.operations.migration.migrations.Migrations.submit", lambda *arguments: None)
     await tenants.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
     await tenants.store.write(f"nodes/n1/qemu-server/{MINE}.conf", "memory: 16\n\n[one]\nmemory: 32\n")
+    await tenants.store.write("nodes/n1/lxc/777.conf", "unprivileged: 1\n")
     with pytest.raises(PermissionDenied, match="the check has run"):
         await call(tenants, WAYS[name], ALL)
 

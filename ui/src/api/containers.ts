@@ -26,8 +26,25 @@ export const downloadTemplate = (node: string, storage: string, template: string
 export const listTags = (node: string, reference: string): Promise<string[]> =>
   call("GET", `${nodePath(node)}/query-oci-repo-tags`, { reference });
 
-export const pullImage = (node: string, storage: string, reference: string): Promise<string> =>
-  startTask("POST", `${storagePath(node, storage)}/oci-registry-pull`, { reference });
+export const pullImage = (
+  node: string,
+  storage: string,
+  reference: string,
+  replace: boolean,
+): Promise<string> =>
+  startTask("POST", `${storagePath(node, storage)}/oci-registry-pull`, {
+    reference,
+    replace: replace ? 1 : undefined,
+  });
+
+export const updateImage = (
+  node: string,
+  vmid: number,
+  values: Readonly<Record<string, string>>,
+): Promise<string> => startTask("POST", `/kvorum${nodePath(node)}/lxc/${vmid}/update-image`, values);
+
+export const revertImage = (node: string, vmid: number, volume: string): Promise<string> =>
+  startTask("POST", `/kvorum${nodePath(node)}/lxc/${vmid}/revert-image`, { volume });
 
 /** Returns the paths of the node's devices that containers commonly get. */
 export const useContainerDevices = (node: string) =>

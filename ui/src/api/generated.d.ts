@@ -2157,8 +2157,10 @@ export interface Answers {
   "POST /kvorum/nodes/{}/lxc/{}/mount": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/pull": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/push": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/revert-image": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/unlock": { data: null };
   "POST /kvorum/nodes/{}/lxc/{}/unmount": { data: string };
+  "POST /kvorum/nodes/{}/lxc/{}/update-image": { data: string };
   "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/network/bridge": { data: string };
   "POST /kvorum/nodes/{}/network/confirm": { data: null };

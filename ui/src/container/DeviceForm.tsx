@@ -135,6 +135,7 @@ function Mount(props: Props) {
           ...(isNewVolume && { volume: `${storage}:${gib}`, backup: "1" }),
           ...(owners !== undefined && { idmap: owners === "1" ? "passthrough" : "" }),
           ro: flag(ro),
+          previous: "", // only an unused volume has this mark
         })
       }
     />

@@ -16,9 +16,11 @@ import { Menu } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import { DeviceForm } from "./DeviceForm";
-import { describe, formName, formOf, LAYOUT, type Form } from "./model";
+import { RevertImageDialog, UpdateImageDialog } from "./ImageDialogs";
+import { describe, formName, formOf, isPrevious, LAYOUT, type Form } from "./model";
 
-type Action = "edit" | "grow" | "move" | "remove";
+type Action = "edit" | "grow" | "move" | "remove" | "update" | "revert";
+type Items = Partial<Record<Action, string>>;
 type Request = { action: "add"; form: Form } | { action: Action; device: Device };
 
 interface Props {
@@ -41,6 +43,11 @@ export function DevicesTab({ tab, guest, refusal }: Props) {
     (!isRoot && (form === "bind" || form === "dev") ? c.rootOnly : undefined);
   const common = { guest, config: nextSettingsOf(rows), onClose: () => setRequest(undefined) };
   const add = (form: Form) => setRequest({ action: "add", form });
+  const imageActions = (device: Device): Items => {
+    if (!("entrypoint" in common.config) || guest.state === "template") return {};
+    if (device.key === "rootfs") return { update: c.image.update };
+    return isPrevious(device) ? { revert: c.image.revert } : {};
+  };
   const addButton =
     tab === "network" ? (
       <Act name={t.hardware.add} refused={refusedFor("nic")} onClick={() => add("nic")} />
@@ -67,13 +74,14 @@ export function DevicesTab({ tab, guest, refusal }: Props) {
           guest={guest}
           rows={rows}
           devices={devices}
-          nameOf={(device) => formName(formOf(device), t, c)}
+          nameOf={(device) => (isPrevious(device) ? c.image.previous : formName(formOf(device), t, c))}
           describe={(device, settings) => describe(device, settings, t, c)}
           refusedFor={(device) => refusedFor(formOf(device))}
           actions={(device, label, refused) =>
             device.next && (
               <Actions
                 form={formOf(device)}
+                leading={imageActions(device)}
                 label={label}
                 refused={refused}
                 onChoose={(action) => setRequest({ action, device })}
@@ -91,20 +99,25 @@ export function DevicesTab({ tab, guest, refusal }: Props) {
         <MoveDialog guest={guest} disk={request.device.key} toGuest={false} onClose={common.onClose} />
       )}
       {request?.action === "remove" && <RemoveDialog {...common} device={request.device} />}
+      {request?.action === "update" && (
+        <UpdateImageDialog {...common} hasPrevious={devices.some(isPrevious)} />
+      )}
+      {request?.action === "revert" && <RevertImageDialog {...common} volume={request.device.key} />}
     </Panel>
   );
 }
 
 interface ActionsProps {
   form: Form;
+  leading: Items;
   label: string;
   refused: string | undefined;
   onChoose: (action: Action) => void;
 }
 
-function Actions({ form, label, refused, onChoose }: ActionsProps) {
+function Actions({ form, leading, label, refused, onChoose }: ActionsProps) {
   const { hardware: h, options, guest, parts } = useText();
-  const items: Record<Form, Partial<Record<Action, string>>> = {
+  const items: Record<Form, Items> = {
     memory: { edit: h.edit },
     cpu: { edit: h.edit },
     rootfs: { grow: h.grow, move: parts.move },
@@ -114,7 +127,7 @@ function Actions({ form, label, refused, onChoose }: ActionsProps) {
     nic: { edit: h.edit, remove: h.remove },
     unused: { edit: h.attach, remove: h.destroy },
   };
-  const own = Object.entries(items[form]) as [Action, string][];
+  const own = Object.entries({ ...leading, ...items[form] }) as [Action, string][];
   const [first, name] = own[0] ?? ["edit", h.edit];
   return (
     <>

@@ -7,7 +7,7 @@ import { useContainerText } from "../i18n/containers";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { plain, SelectField } from "../shell/fields";
+import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { FormDialog } from "../shell/FormDialog";
 import { Loading } from "../shell/Loading";
@@ -56,12 +56,13 @@ export function PullDialog({ node, storage, onClose }: Props) {
   const { pull: c } = useContainerText();
   const { follow } = useTaskFocus();
   const [typed, setTyped] = useState("");
+  const [replace, setReplace] = useState(false);
   const [listed, setListed] = useState<{ repository: string; tags: string[] }>();
   const { errors, attempt, ...state } = useAttempt("reference");
   const { repository, tag = "latest" } = readReference(typed);
   const findTags = async () => setListed({ repository, tags: await listTags(node, repository) });
   const pull = async () => {
-    follow(await pullImage(node, storage, `${repository}:${tag}`));
+    follow(await pullImage(node, storage, `${repository}:${tag}`, replace));
     onClose();
   };
   return (
@@ -100,6 +101,7 @@ export function PullDialog({ node, storage, onClose }: Props) {
           onChange={(next) => setTyped(`${repository}:${next}`)}
         />
       )}
+      <CheckField id="replace" label={c.replace} checked={replace} onChange={setReplace} />
     </Dialog>
   );
 }

@@ -36,6 +36,10 @@ export function formOf({ kind, key, current, next }: Device): Form {
   return readProperties((next ?? current)?.[key] ?? "", "volume").volume?.startsWith("/") ? "bind" : "mp";
 }
 
+/** Returns whether a device is the root volume that the last change of the image has replaced. */
+export const isPrevious = ({ kind, key, current }: Device): boolean =>
+  kind === "unused" && readProperties(current?.[key] ?? "", "volume").previous === "1";
+
 export const formName = (form: Form, t: Dictionary, c: ContainerText): string =>
   form === "memory" || form === "cpu" || form === "nic" ? t.hardware.kinds[form] : c.kinds[form];
 
@@ -49,6 +53,7 @@ export function describe({ kind, key }: Device, settings: Values, t: Dictionary,
     return [cores ? c.cores(Number(cores)) : c.allCores, ...pairs(limits)].join(", ");
   }
   if (kind === "nic") return describeCard(value, t, c);
+  if (kind === "unused") return readProperties(value, "volume").volume ?? value;
   if (kind !== "disk") return value.replaceAll(",", ", ");
   const { mp, ...rest } = readProperties(value, "volume");
   return (mp === undefined ? "" : `${mp} ← `) + describeDisk(printProperties(rest, "volume"));

@@ -74,7 +74,20 @@ const en = {
     imageHint: "Such as nginx, nginx:alpine or ghcr.io/OWNER/NAME.",
     tag: "Tag",
     findTags: "List the tags",
+    replace: "Replace an earlier pull of this tag",
     submit: "Pull",
+  },
+  image: {
+    update: "Update image",
+    updateText:
+      "The container gets a new root volume, and restarts if it is running. It keeps its mount points, the data folders that the image declares, and your own settings. All other files stay behind on the old root volume, to which you can go back.",
+    hint: "Pull the newer image on a storage's page first.",
+    prune: "Destroy the root volume that the last update has kept",
+    previous: "Previous image",
+    revert: "Go back",
+    revertTitle: "Go back to the previous image",
+    revertText:
+      "The container gets its previous root volume, and restarts if it is running. The mount points keep their present data, and the present root volume is kept.",
   },
 };
 
@@ -153,7 +166,20 @@ const de: ContainerText = {
     imageHint: "Etwa nginx, nginx:alpine oder ghcr.io/BESITZER/NAME.",
     tag: "Tag",
     findTags: "Tags auflisten",
+    replace: "Früher geladenes Image mit diesem Tag ersetzen",
     submit: "Laden",
+  },
+  image: {
+    update: "Image aktualisieren",
+    updateText:
+      "Der Container bekommt ein neues Root-Volume und startet neu, falls er läuft. Einhängepunkte, die im Image angegebenen Datenverzeichnisse und Ihre eigenen Einstellungen bleiben erhalten. Alle anderen Dateien bleiben auf dem alten Root-Volume, zu dem Sie zurückwechseln können.",
+    hint: "Laden Sie das neuere Image zuerst auf der Seite eines Storage.",
+    prune: "Das beim letzten Update aufbewahrte Root-Volume löschen",
+    previous: "Vorheriges Image",
+    revert: "Zurückwechseln",
+    revertTitle: "Zum vorherigen Image zurückwechseln",
+    revertText:
+      "Der Container bekommt sein vorheriges Root-Volume und startet neu, falls er läuft. Die Einhängepunkte behalten ihre aktuellen Daten, und das jetzige Root-Volume wird aufbewahrt.",
   },
 };
 

@@ -564,6 +564,8 @@ export const de: Dictionary = {
       vzmount: "Container {id} einhängen",
       vzumount: "Container {id} aushängen",
       vzfsck: "Dateisystem prüfen",
+      vzupdateimage: "Image aktualisieren",
+      vzrevertimage: "Image zurückwechseln",
       vzfstrim: "Volumes trimmen",
       push_file: "Datei hineinkopieren",
       pull_file: "Datei herauskopieren",

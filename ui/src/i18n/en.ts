@@ -545,6 +545,8 @@ export const en = {
       vzmount: "Mount container",
       vzumount: "Unmount container",
       vzfsck: "Check file system",
+      vzupdateimage: "Update image",
+      vzrevertimage: "Go back to an image",
       vzfstrim: "Trim volumes",
       push_file: "Copy a file in",
       pull_file: "Copy a file out",

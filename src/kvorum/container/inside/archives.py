@@ -152,12 +152,14 @@ async def unpack(
     _conclude(messages, failure, what, log, ignore_errors)
 
 
-async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0) -> None:
+async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0, folder: str = "/") -> None:
     """Copy all files with their owners, ACLs and attributes. The source is only read. Raises ``GuestError``.
 
-    ``size_bytes`` is the expected size, for the progress.
+    ``size_bytes`` is the expected size, for the progress. ``folder`` becomes the target's top.
     """
-    reader = jail.command(source, _tar(*_CREATE, "."), read_only=True)
+    reader = jail.command(
+        source, _tar(*_CREATE, "--no-unquote", f"--directory=.{folder}", "."), read_only=True
+    )
     await _copy(reader, target, log, Selection(), size_bytes)
     await warn_about_flags(source, log.warn)
 
@@ -199,9 +201,11 @@ async def _copy(reader: Sequence[str], target: Tree, log: Log, how: Selection, s
     _conclude(messages, failure, "the files can't be copied", log, how.ignore_errors)
 
 
-async def used_bytes(tree: Tree) -> int:
+async def used_bytes(tree: Tree, folder: str = "/") -> int:
     """Returns the space that a tree's files take on their disk. Raises ``GuestError``."""
-    command = jail.command(tree, ["/usr/bin/du", "--summarize", "--block-size=1", "."], read_only=True)
+    command = jail.command(
+        tree, ["/usr/bin/du", "--summarize", "--block-size=1", f".{folder}"], read_only=True
+    )
     async with jail.started(command, DEVNULL, PIPE) as process:
         status = await _listen(process, messages := Messages())
         if failure := messages.failure(status):

@@ -109,4 +109,14 @@ def _make_folders(paths: list[str]) -> None:
         os.makedirs(os.path.realpath(path), exist_ok=True)
 
 
-REQUESTS = {"layer": _unpack_layer, "folders": _make_folders}
+def _filled(request: dict[str, list[str]]) -> list[str]:
+    """Returns the real paths of the ``folders`` that have files outside the ``hidden`` folders."""
+    hidden = tuple(f"{os.path.realpath(path)}/" for path in request["hidden"])
+    return [
+        path
+        for path in {*map(os.path.realpath, request["folders"])}
+        if any(files and not f"{folder}/".startswith(hidden) for folder, _, files in os.walk(path))
+    ]
+
+
+REQUESTS = {"filled": _filled, "layer": _unpack_layer, "folders": _make_folders}

@@ -53,6 +53,7 @@ class Process(msgspec.Struct, rename="pascal", frozen=True):
     user: str | None = None
     working_dir: str | None = None
     stop_signal: str | None = None
+    volumes: dict[str, Any] | None = None
 
 
 class _Configuration(msgspec.Struct):
@@ -68,6 +69,8 @@ class Image:
     layers: tuple[Layer, ...]
     architecture: str
     process: Process
+    digest: str = ""
+    """The digest of the configuration, which identifies the image."""
 
 
 def read_image(archive: Path) -> Image | None:
@@ -121,7 +124,7 @@ class _Layout:
         if found.os != "linux":
             raise ValueError(f"it is for {found.os!r}, not for Linux")
         layers = tuple(Layer(*self._place(_blob(each)), each.digest) for each in manifest.layers or ())
-        return Image(layers, found.architecture, found.config or Process())
+        return Image(layers, found.architecture, found.config or Process(), manifest.config.digest)
 
     def _place(self, name: str) -> tuple[int, int]:
         if name not in self.members:

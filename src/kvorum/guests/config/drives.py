@@ -14,6 +14,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk, parse_size, render_size
 from kvorum.storage.names import content, is_cloudinit_volume, is_own, owner
 
+PREVIOUS = "previous"
+"""The only option of an unused volume. It marks the root volume of a container's previous OCI image."""
 _SINGLE_DISKS = (*STATE_DISKS, "rootfs")
 _NUMBERED_DISKS = (*BUSES, "mp")
 _NON_DISK_CONTENT = {

@@ -18,7 +18,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, owned
+from kvorum.guests.config.drives import PREVIOUS, is_cloudinit, is_disk_key, is_foreign, owned
 from kvorum.guests.config.model import C
 from kvorum.guests.config.pending import SECTION
 from kvorum.storage.names import is_own, owner
@@ -143,7 +143,9 @@ def replaced(config: C, old: VolumeId, new: VolumeId, size_bytes: int) -> C:
     def with_new_volume(key: str, disk: Disk) -> Disk:
         if disk.file != str(old):
             return disk
-        return Disk(str(new), {}) if key.startswith("unused") else disk.with_volume(new, size_bytes)
+        if key.startswith("unused"):
+            return Disk(str(new), {PREVIOUS: "1"} if disk.flag(PREVIOUS) else {})
+        return disk.with_volume(new, size_bytes)
 
     return _with_drives(config, with_new_volume)
 

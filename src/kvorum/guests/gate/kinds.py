@@ -132,6 +132,7 @@ class Kind(Enum):
     IMPORT_DISK = Rules("import disk", types=_VM)
     FILE_SYSTEMS = Rules("work on its file systems", types=(GuestType.CONTAINER,))
     """Mounts, checks, trims, measures or converts a container's volumes."""
+    CHANGE_IMAGE = Rules("change of its image", types=(GuestType.CONTAINER,))
     RESCAN = Rules("rescan")
     TRIM = Rules("trim", (Origin.USER, Origin.REPLICATION), types=_VM)
     """Has the guest agent trim the file systems of a guest with a synchronous replica."""

@@ -228,13 +228,17 @@ class Upkeep:
     async def _connected(
         self, config: ContainerConfig, keys: Collection[str] = ()
     ) -> AsyncIterator[Attachment]:
-        """Connects a stopped container's volumes. The lock keeps HA from moving shared ones."""
+        async with self.pinned(config), self._volumes.connected(config, keys) as attachment:
+            yield attachment
+
+    @contextlib.asynccontextmanager
+    async def pinned(self, config: ContainerConfig) -> AsyncIterator[None]:
+        """Lock a stopped container that has shared volumes, so that HA does not move it."""
         volumes = (mount.volume for mount in config.mounts.values() if mount.volume is not None)
         if any(self._manager.storages.of(volume).entry.shared for volume in volumes):
             await self._lock()
         try:
-            async with self._volumes.connected(config, keys) as attachment:
-                yield attachment
+            yield
         finally:
             await asyncio.shield(self._unlock())
 

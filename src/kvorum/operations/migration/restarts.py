@@ -1,4 +1,4 @@
-"""Starts a container again that was shut down for its migration, on whichever node has it afterwards."""
+"""Starts a container again that a task has shut down, on whichever node has it afterwards."""
 
 from __future__ import annotations
 
@@ -40,7 +40,9 @@ class Restarts:
         self.finisher = self._intents.finisher("restarts of containers", self._finish, _describe)
 
     @contextlib.asynccontextmanager
-    async def afterwards(self, vmid: int, log: TaskLog) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    async def afterwards(
+        self, vmid: int, log: TaskLog, outcome: str = "is migrated"
+    ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
         """Start a container when the block ends, or by the yielded function. Raises ``KvorumError``."""
         with self._intents.operation(str(vmid)) as intent:
             errors: list[KvorumError] = []
@@ -63,7 +65,7 @@ class Restarts:
                 raise
             await start()
             if errors:
-                raise GuestError(f"CT {vmid} is migrated, but did not start: {errors[0]}") from errors[0]
+                raise GuestError(f"CT {vmid} {outcome}, but did not start: {errors[0]}") from errors[0]
 
     async def _start(self, vmid: int, log: TaskLog) -> None:
         if (node := self._manager.registry.owner(vmid)) == self._manager.store.node:
@@ -82,7 +84,7 @@ class Restarts:
         try:
             await self._start(record.vmid, DaemonLog())
         except KvorumError as error:
-            DaemonLog().warn(f"CT {record.vmid} was shut down for a migration, and did not start: {error}")
+            DaemonLog().warn(f"CT {record.vmid} was shut down for a task, and did not start: {error}")
 
 
 async def start_here(manager: GuestManager, vmid: int, log: TaskLog) -> None:
@@ -93,4 +95,4 @@ async def start_here(manager: GuestManager, vmid: int, log: TaskLog) -> None:
 
 
 def _describe(record: Record) -> Pending:
-    return Pending(f"CT {record.vmid} was shut down for a migration, and not started again", record.vmid)
+    return Pending(f"CT {record.vmid} was shut down for a task, and not started again", record.vmid)

@@ -53,7 +53,8 @@ class TrackedOperations(Participant):
         vmid, registry = operation.vmid, self._manager.registry
         is_checked = vmid in self._checked
         self._checked.discard(vmid)
-        if operation.kind in (Kind.CONFIGURE, Kind.MOVE_DISK):  # a new volume may get a former one's name
+        # A new volume may get a former one's name.
+        if operation.kind in (Kind.CONFIGURE, Kind.MOVE_DISK, Kind.CHANGE_IMAGE):
             present = {(key, disk.file) for key, disk in registry.config(vmid).disks.items()}
             tracks = (await self._tracker.record(vmid)).disks.items()
             present |= {(key, track.volume) for key, track in tracks if track.period}  # QEMU may have it yet

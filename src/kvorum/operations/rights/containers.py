@@ -84,6 +84,14 @@ def check_cloned(ctx: Context, settings: Mapping[str, str], raw: Sequence[RawLin
     check_whole(ctx, {key: value for key, value in settings.items() if key not in skipped}, raw, None)
 
 
+def check_image_change(ctx: Context, config: GuestConfig) -> None:
+    """Check that the caller may replace the root volume, and the settings that an OCI image brings."""
+    for privilege in ("VM.Config.Disk", "VM.Config.Options"):
+        ctx.require(f"/vms/{config.vmid}", privilege)
+    if _is_privileged(config.settings) and not ctx.identity.is_root:  # the image sets ``env``
+        raise PermissionDenied("only root can change the image of a privileged container; ask root to do it")
+
+
 def only_root_removes(new: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
     """Returns the container's root-only settings that ``new`` lacks."""
     privileged = _is_privileged(config.settings)

@@ -177,6 +177,13 @@ def _change_disk(ctx: Context, request: Request) -> None:
         volumes.check_resized(ctx, request.config, request.drive)
 
 
+def _change_image(ctx: Context, request: Request) -> None:
+    assert request.config is not None
+    containers.check_image_change(ctx, request.config)
+    if request.start:
+        ctx.require(request.path, "VM.PowerMgmt")
+
+
 def _migrate(ctx: Context, request: Request) -> None:
     """A migration gives a guest nothing but space on the request's storages."""
 
@@ -208,6 +215,7 @@ CHECKS: Mapping[Kind, Callable[[Context, Request], None]] = {
     Kind.MOVE_DISK: _change_disk,
     Kind.REASSIGN_DISK: _change_disk,
     Kind.IMPORT_DISK: _change_disk,
+    Kind.CHANGE_IMAGE: _change_image,
     Kind.MIGRATE: _migrate,
 }
 """The check for each kind of operation that gives settings or volumes to a guest at a user's request."""

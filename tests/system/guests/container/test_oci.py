@@ -61,6 +61,7 @@ async def test_a_layer_adds_replaces_and_deletes(tmp_path: Path) -> None:
         entry("null", type=tarfile.CHRTYPE, devmajor=1, devminor=3),
     ]  # fmt: skip
     root, _ = await create(image_in(tmp_path, [lower, upper]))
+    (root / ".kvorum-image").unlink()
     found = everything(root)
     assert {name: facts[-1] for name, facts in found.items() if facts[-1] is not None} == {
         "opaque/sub/new": b"new", "merged/old": b"old", "merged/new": b"new", "was-folder": b"new",

@@ -236,6 +236,10 @@ async def test_an_oci_image_is_pulled_as_a_template(world: World, address: str) 
     assert image is not None and image.process.cmd == ["/httpd"] and len(image.layers) == 1
     with pytest.raises(KvorumError, match="already exists"):
         await world.call("POST", PULL, {"reference": f"{address}/web:latest", "filename": "web_1"})
+    (file := world.storage_dir / "template/cache/web_1.tar").write_bytes(b"an earlier pull")
+    await world.call("POST", PULL, {"reference": f"{address}/web:1", "replace": "1"})
+    await world.run_task()
+    assert oci.read_image(file).digest == image.digest
 
 
 @pytest.mark.usefixtures("scratch")

@@ -249,3 +249,17 @@ async def test_a_restore_keeps_the_lines_that_root_has_added_and_brings_back_non
     assert world.allows(brought(Kind.RESTORE, kept.document.render(), present))
     other = with_root_lines(parse(f"{BARE}lxc.cap.keep: y\n"), parse(present))
     assert world.only_root(brought(Kind.RESTORE, other.document.render(), present))
+
+
+async def test_another_image_needs_the_rights_for_all_that_it_changes(tmp_path: Path) -> None:
+    tenants = Tenants(tmp_path)
+
+    def check(text: str, rights: set[tuple[str, str]]) -> None:
+        ctx = Context(tenants.store, tenants.node.services, Identity("a@pve"), Rights(rights))
+        check_rights(ctx, Request(Kind.CHANGE_IMAGE, CT, parse(text), storages=["local"], start=True))
+
+    needed = {SPACE, *((PATH, name) for name in ("VM.Config.Disk", "VM.Config.Options", "VM.PowerMgmt"))}
+    check(BARE, needed)
+    for text, rights in (("", EVERYTHING), *((BARE, needed - {each}) for each in needed)):
+        with pytest.raises(PermissionDenied):
+            check(text, rights)

@@ -15,6 +15,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.interface import (
     ROOT,
     AllOf,
+    Boolean,
     Command,
     Context,
     LoggedIn,
@@ -87,6 +88,9 @@ class Pull(OnNode):
         min_length=1,
         max_length=255,
         description="The file's name on the storage; .tar is added. Default: NAME_TAG.tar.",
+    )
+    replace: Boolean = Field(
+        False, description="Replace the file from an earlier pull. This needs Datastore.Allocate."
     )
 
 
@@ -212,9 +216,15 @@ async def pull(ctx: Context, p: Pull) -> Work:
     volume, path = destination_of(kind, "vztmpl", name)
     await _check_registry(ctx, p.reference)
     await kind.activate()
-    if await kind.access(os.path.lexists, path):
+
+    async def check_replacing() -> None:
+        ctx.require(f"/storage/{p.storage}", "Datastore.Allocate")
+
+    if p.replace:
+        await check_replacing()
+    elif await kind.access(os.path.lexists, path):
         raise StorageError(
-            f"'{volume}' already exists; remove it first, or choose another file name"
+            f"'{volume}' already exists; add --replace 1, or choose another file name"
         ).because(ErrorCode.FILE_EXISTS, name=str(volume))
     proxy = cluster_option(ctx.store, "http_proxy")
 
@@ -226,7 +236,7 @@ async def pull(ctx: Context, p: Pull) -> Work:
             storages.space.reserve([Need(kind.id, size)]) as room,
         ):
             length = await room.guard(incoming.receive(chunks))
-        await incoming.commit()
+        await incoming.commit("", check_replacing if p.replace else None)
         log.line(f"stored the image as '{volume}': {length} bytes")
 
     return Work("ociregistrypull", p.storage, run)

@@ -1,0 +1,111 @@
+"""Records which settings a container has got from its OCI image, and replaces them with another image's.
+
+The record is a file in the root volume. So it follows that volume into backups, clones, snapshots and
+replicas, also through nodes that know nothing of it. Like the image, the record is untrusted. Does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from kvorum.container.templates import oci
+from kvorum.core import lenient
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container_config import ContainerConfig, RawLine, environment
+from kvorum.guests.container_config.program_lines import KEYS
+
+PATH = "/.kvorum-image"
+_SETTINGS = ("arch", "entrypoint")
+_VARIABLE = "env "
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    """What an image has given to a container. It is stored, so fields may only be added."""
+
+    digest: str = ""
+    """The digest of the image's configuration, which covers its layers. It is empty in an assumed record."""
+    values: dict[str, str]
+    """The result of ``values_of`` for a container without settings of its own."""
+    volumes: tuple[str, ...] = ()
+    """The folders in which the image's program keeps its data."""
+
+    def render(self) -> str:
+        """Returns the file's text, with one character for each byte."""
+        return msgspec.json.encode(self).decode("latin-1") + "\n"
+
+
+def parse(text: str) -> Record | None:
+    """Reads the result of ``Record.render``. A damaged record counts as none."""
+    return lenient.from_json(text.encode("latin-1"), Record)
+
+
+def of_image(image: oci.Image, passwd: str, group: str) -> Record:
+    """Returns an image's record. The arguments and errors are those of ``oci.settings_of``."""
+    empty = ContainerConfig.parse(0, "")
+    try:
+        settings, _ = oci.settings_of(image, empty, passwd, group)
+    except GuestError:  # the image has no usable command, so the user names one
+        settings, _ = oci.settings_of(image, empty.edit({"entrypoint": "/"}), passwd, group)
+    volumes = tuple("/" + path.strip("/") for path in image.process.volumes or () if path.isprintable())
+    return Record(digest=image.digest, values=values_of(empty.edit(settings)), volumes=volumes)
+
+
+def values_of(config: ContainerConfig) -> dict[str, str]:
+    """Returns all that an image can set. Each variable has a key of its own, such as ``env PATH``."""
+    return (
+        {key: config.settings[key] for key in _SETTINGS if key in config.settings}
+        | {_VARIABLE + name: value for name, value in config.env.items()}
+        | {line.key: line.value for line in config.raw if line.key in KEYS}
+    )
+
+
+def assumed(config: ContainerConfig, new: Record) -> Record:
+    """Returns a record for a container that has none.
+
+    A variable or an entry point that differs from the new image's may be the user's, so it must stay.
+    """
+    present = values_of(config)
+    raw = {key: value for key, value in present.items() if key == "arch" or key in KEYS}
+    return Record(values={key: value for key, value in new.values.items() if key in present} | raw)
+
+
+def overridden(config: ContainerConfig, record: Record) -> dict[str, str]:
+    """Returns the image's values that the container does not use."""
+    present = values_of(config)
+    return {key: value for key, value in record.values.items() if present.get(key) != value}
+
+
+def merged(config: ContainerConfig, old: Record, new: Record) -> ContainerConfig:
+    """Returns the configuration for the image ``new``. Raises ``GuestError``.
+
+    What the user has set, changed or deleted stays so. Everything else follows the image.
+    """
+    present = values_of(config)
+    sources = {
+        key: new.values if present.get(key) == old.values.get(key) else present
+        for key in (*present, *new.values)
+    }
+    values = {key: source[key] for key, source in sources.items() if key in source}
+    if "entrypoint" not in values:
+        raise GuestError(
+            f"the image has no usable command; set one with 'pct set {config.vmid} --entrypoint'"
+        )
+    try:
+        return _with_values(config, values)
+    except ValueError as error:
+        raise GuestError(f"the image's settings in {PATH} can't be used: {str(error)[:200]}") from None
+
+
+def _with_values(config: ContainerConfig, values: Mapping[str, str]) -> ContainerConfig:
+    variables = {key.removeprefix(_VARIABLE): v for key, v in values.items() if key.startswith(_VARIABLE)}
+    wanted = {key: values.get(key, "") for key in _SETTINGS} | {"env": environment.render(variables)}
+    settings = {key: config.schema.normalize(key, value) for key, value in wanted.items() if value}
+    config = config.edit(settings, frozenset(wanted.keys() - settings.keys()))
+    raw = [line for line in config.raw if line.key not in KEYS]
+    for key in sorted(KEYS & values.keys()):
+        if not values[key].isprintable():
+            raise ValueError(f"{key} has a control character")
+        raw.append(RawLine(0, key, values[key]))
+    return config.with_document(config.document.with_raw_lines(raw))

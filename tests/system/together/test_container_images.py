@@ -1,0 +1,127 @@
+"""A container gets a newer OCI image and goes back, on real ext4 volumes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
+from three_nodes import Task, ThreeNodes, until
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.registry import Registry
+from kvorum.operations.container.image_change import ImageChange, previous_keys
+
+# ruff: noqa: F811
+
+pytestmark = needs_mounts
+
+
+def config(cluster: ThreeNodes) -> ContainerConfig:
+    return ContainerConfig.parse(200, Registry(cluster.store).find_file(200).text)
+
+
+def path(cluster: ThreeNodes, name: str, key: str = "rootfs") -> Path:
+    return root_of(cluster, cluster.node_of(200), key=key) / name
+
+
+async def pct(cluster: ThreeNodes, action: str, **parameters: object) -> Task:
+    start = "/kvorum" if action.endswith("image") else ""
+    return await cluster.run("POST", f"{start}/nodes/{cluster.node_of(200)}/lxc/200/{action}", parameters)
+
+
+async def update(cluster: ThreeNodes, release: int, **parameters: object) -> Task:
+    return await pct(cluster, "update-image", ostemplate=image(cluster, release), **parameters)
+
+
+def release(cluster: ThreeNodes) -> int:
+    text = path(cluster, "release").read_text()
+    assert config(cluster).env["RELEASE"] == text
+    return int(text)
+
+
+async def test_data_on_the_root_moves_to_a_volume_that_all_images_share(cluster: ThreeNodes) -> None:
+    await create(cluster, ostemplate=image(cluster, 1), env="KEY=mine", start=1)
+    path(cluster, "var/data/row").write_text("1")
+    os.chown(path(cluster, "var/data"), 70, 70)
+    pending = config(cluster).document.with_section("PENDING", {"entrypoint": "/mine"})
+    await cluster.store.write("nodes/n1/lxc/200.conf", pending.render())
+    assert "has this image already" in (await update(cluster, 1)).log and not config(cluster).unused
+    assert (await update(cluster, 2)).status == "OK"
+    after = config(cluster)
+    assert (release(cluster), after.env["KEY"], after.entrypoint) == (2, "mine", "/mine")
+    assert [(each.path, each.backup) for each in after.mounts.values()] == [("/", True), ("/var/data", True)]
+    assert path(cluster, "row", "mp0").read_text() == "1" and path(cluster, "", "mp0").stat().st_uid == 70
+    path(cluster, "row", "mp0").write_text("2")
+    await pct(cluster, "migrate", target="n2", restart=1)
+    await pct(cluster, "revert-image")
+    assert (release(cluster), path(cluster, "row", "mp0").read_text()) == (1, "2")
+    await update(cluster, 3, prune=1)
+    assert (release(cluster), len(config(cluster).unused), len(cluster["n2"].images())) == (3, 1, 3)
+    assert "an earlier root volume stays" in (await update(cluster, 4)).log
+    assert (len(config(cluster).unused), len(previous_keys(config(cluster)))) == (2, 1)
+    await cluster.call("PUT", "/nodes/n2/lxc/200/config", {"protection": 1})
+    with pytest.raises(KvorumError, match="protection mode"):
+        await update(cluster, 5, prune=1)
+
+
+async def test_a_container_without_a_record_keeps_its_values_and_can_go_back(cluster: ThreeNodes) -> None:
+    await create(cluster, storage="shared", ostemplate=image(cluster, 1), start=1)
+    path(cluster, ".kvorum-image").unlink()
+    await pct(cluster, "status/stop")
+    before = config(cluster).settings
+    with pytest.raises(KvorumError, match="has no previous root volume"):
+        await pct(cluster, "revert-image")
+    assert (
+        "RELEASE stays, because it may be your own; the new image has '2'" in (await update(cluster, 2)).log
+    )
+    await pct(cluster, "revert-image")
+    assert {key: value for key, value in config(cluster).settings.items() if "unused" not in key} == before
+    assert not cluster.runs_on(200)
+
+
+async def test_a_failure_or_a_power_cut_leaves_the_old_container(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def endless(*arguments: object) -> None:
+        reached.set()
+        await asyncio.Future()
+
+    await create(cluster, ostemplate=image(cluster, 1), start=1)
+    path(cluster, "var/data/row").write_text("1")
+    before, files, reached = config(cluster), cluster["n1"].images(), asyncio.Event()
+    with pytest.raises(KvorumError, match="is not an OCI image"):
+        await pct(cluster, "update-image", ostemplate=str(cluster.root / "plain.tar"))
+    with pytest.raises(KvorumError, match="larger volume"):
+        await pct(cluster, "update-image", ostemplate=image(cluster, 2, 40 << 20))
+    assert (config(cluster), cluster["n1"].images(), release(cluster)) == (before, files, 1)
+    monkeypatch.setattr(ImageChange, "_commit", endless)
+    await cluster.call("POST", "/kvorum/nodes/n1/lxc/200/update-image", {"ostemplate": image(cluster, 2)})
+    await until(reached.is_set)
+    await cluster["n1"].kill()
+    assert len(cluster["n1"].images()) == 3
+    await cluster["n1"].boot()
+    await until(lambda: cluster["n1"].images() == files)
+    await pct(cluster, "status/start")
+    assert (config(cluster), path(cluster, "var/data/row").read_text()) == (before, "1")
+
+
+async def test_snapshots_replication_and_ha_go_on_with_the_new_root(cluster: ThreeNodes) -> None:
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2"})
+    await create(cluster, ostemplate=image(cluster, 1), mp0="local:0.03125,mp=/var/data")
+    await pct(cluster, "snapshot", snapname="before")
+    await cluster.replicate(200, "n2")
+    await cluster.manage(200)
+    path(cluster, "row", "mp0").write_text("1")
+    await update(cluster, 2)
+    assert release(cluster) == 2
+    await cluster.run_replication(200)
+    await cluster["n1"].kill()
+    await until(lambda: cluster.runs_on(200) == "n2")
+    assert (release(cluster), path(cluster, "row", "mp0").read_text()) == (2, "1")
+    await pct(cluster, "snapshot/before/rollback", start=1)
+    await until(lambda: cluster.runs_on(200))
+    assert release(cluster) == 1
