@@ -80,7 +80,9 @@ def test_a_busy_host_is_waited_for(monkeypatch: pytest.MonkeyPatch, status: int)
 
 
 @contextlib.contextmanager
-def endless_host(folder: Path, start: bytes, piece: bytes, pause_s: float) -> Iterator[Address]:
+def endless_host(
+    folder: Path, start: bytes, piece: bytes, pause_s: float, status: int = 200
+) -> Iterator[Address]:
     """Serves one request with an answer that never ends. The block ends when the client has hung up."""
     authority = certificates.make_authority(datetime.datetime.now(datetime.UTC))
     (folder / "host.pem").write_bytes(authority.key + authority.certificate)
@@ -93,7 +95,7 @@ def endless_host(folder: Path, start: bytes, piece: bytes, pause_s: float) -> It
             context.wrap_socket(listener.accept()[0], server_side=True) as peer,
         ):
             peer.recv(1 << 16)
-            peer.sendall(b"HTTP/1.1 200 OK\r\n" + start)
+            peer.sendall(b"HTTP/1.1 %d X\r\n" % status + start)
             while True:
                 peer.sendall(piece)
                 time.sleep(pause_s)
@@ -133,3 +135,15 @@ def test_a_file_that_trickles_is_given_up(tmp_path: Path, monkeypatch: pytest.Mo
         pytest.raises(HostAway, match="no answer in time"),
     ):
         RemoteFile(connection, "ds/a-flat.vmdk").read(0, 1 << 20, 0)
+
+
+@pytest.mark.parametrize("status", [200, 500])
+def test_an_empty_soap_answer_gets_one_sentence(tmp_path: Path, status: int) -> None:
+    body = b'<s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/"><s:Body/></s:Envelope>'
+    with (
+        endless_host(
+            tmp_path, b"Content-Length: %d\r\n\r\n%b" % (len(body), body), b" ", 0.02, status
+        ) as address,
+        pytest.raises(StorageError, match="does not answer like ESXi"),
+    ):
+        esxi_host.Host(address, "root", "secret").inventory()

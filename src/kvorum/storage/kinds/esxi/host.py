@@ -161,7 +161,8 @@ class Host:
         except (ExpatError, KeyError, AttributeError, TypeError, ValueError):
             raise self._not_esxi("does not answer like ESXi") from None
         except Exception as error:
-            if type(error).__module__.startswith("pyVmomi"):
+            # pyVmomi raises a plain Exception for the status 500 without a fault.
+            if type(error) is Exception or type(error).__module__.startswith("pyVmomi"):
                 raise self._not_esxi("does not answer like ESXi") from None
             raise
         finally:
