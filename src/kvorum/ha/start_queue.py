@@ -6,18 +6,31 @@
 
 The guests start in the order of their ``startup`` settings, as at a node's boot, and only a few at a time.
 A guest waits only for guests that had to start together with it. A start that hangs or keeps failing holds up
-the others for at most ``PATIENCE_S``.
+the others for at most ``PATIENCE_S``. After ``FOREIGN_DELAY_S``, a guest no longer waits for the guests of
+other tenants (see ``lifecycle/start_order.py``).
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.guests.config.values import Startup
 from kvorum.ha.model import vmid_of
+from kvorum.lifecycle.start_order import FOREIGN_DELAY_S
 
 PATIENCE_S = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class Delay:
+    """The ``up`` delay of a guest that has started."""
+
+    until: float
+    tenants: frozenset[str]
+    followers: frozenset[str]
+    """The guests that were behind that guest, and still wait."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,10 +41,12 @@ class StartQueue:
     """All of these guests, by resource id."""
     admitted: Mapping[str, float] = field(default_factory=dict)
     """The guests whose turn has come, each with the time at which it came."""
-    not_before: Mapping[str, float] = field(default_factory=dict)
-    """When the ``up`` delay of an earlier guest ends, for each guest that has to wait for one."""
-    has_delayed: frozenset[str] = frozenset()
-    """The guests whose ``up`` delay has begun. It begins only once, even if the guest keeps crashing."""
+    since: Mapping[str, float] = field(default_factory=dict)
+    """When each guest began to wait."""
+    delays: Mapping[str, Delay] = field(default_factory=dict)
+    """The delays that have begun, by their guests. Each begins once, even if its guest keeps crashing."""
+    behind: Mapping[str, str] = field(default_factory=dict)
+    """The guest whose start or delay each guest waits for. One that waits only for a slot has no entry."""
 
     @property
     def queued(self) -> list[str]:
@@ -47,25 +62,33 @@ class StartQueue:
 def advance(queue: StartQueue, waiting: Mapping[str, Startup], now: float, slots: int) -> StartQueue:
     """Returns the queue of the guests in ``waiting``. At most ``slots`` of them start at once."""
     admitted = {sid: at for sid, at in queue.admitted.items() if sid in waiting}
-    not_before = {sid: at for sid, at in queue.not_before.items() if sid in waiting and at > now}
+    since = {sid: queue.since.get(sid, now) for sid in waiting}
+    queued = waiting.keys() - admitted.keys()
+    delays = {
+        sid: replace(delay, followers=followers)
+        for sid, delay in queue.delays.items()
+        if (followers := delay.followers & queued)
+    }
     active = [sid for sid in waiting if now < admitted.get(sid, now) + PATIENCE_S]
-    first = min((_rank(waiting[sid]) for sid in active), default=None)
-    free = slots - len(admitted.keys() & active)
-    due = [sid for sid in active if sid not in admitted and sid not in not_before]
-    due = sorted((sid for sid in due if _rank(waiting[sid]) == first), key=vmid_of)
-    admitted |= dict.fromkeys(due[: max(0, free)], now)
-    return StartQueue(waiting, admitted, not_before, queue.has_delayed if not_before else frozenset())
+    active.sort(key=lambda sid: (waiting[sid].rank, vmid_of(sid)))
+    first = {waiting[sid].tenants: sid for sid in reversed(active)}
+    running, behind = {sid: delay for sid, delay in delays.items() if delay.until > now}, {}
+    for sid in queued:
+        own, is_patient = waiting[sid], now < since[sid] + FOREIGN_DELAY_S
+        ahead = itertools.chain(
+            ((delay.tenants, other) for other, delay in running.items() if sid in delay.followers),
+            ((tenants, other) for tenants, other in first.items() if waiting[other].rank < own.rank),
+        )
+        if cause := next((other for tenants, other in ahead if is_patient or tenants <= own.tenants), ""):
+            behind[sid] = cause
+    due = [sid for sid in active if sid in queued and sid not in behind]
+    admitted |= dict.fromkeys(due[: max(0, slots - len(admitted.keys() & active))], now)
+    return StartQueue(waiting, admitted, since, delays, behind)
 
 
 def started(queue: StartQueue, sid: str, now: float) -> StartQueue:
     """Returns the queue after a guest's start. Its ``up`` delay begins for the guests that wait behind it."""
-    if (startup := queue.waiting.get(sid)) is None or not startup.up_s or sid in queue.has_delayed:
+    if (startup := queue.waiting.get(sid)) is None or not startup.up_s or sid in queue.delays:
         return queue
-    later = [other for other, each in queue.waiting.items() if _rank(each) > _rank(startup)]
-    delayed = {other: max(now + startup.up_s, queue.not_before.get(other, now)) for other in later}
-    return replace(queue, not_before={**queue.not_before, **delayed}, has_delayed=queue.has_delayed | {sid})
-
-
-def _rank(startup: Startup) -> tuple[bool, int]:
-    """Returns a guest's place in the start order. Guests without a number come last."""
-    return startup.order is None, startup.order or 0
+    later = frozenset(other for other, each in queue.waiting.items() if each.rank > startup.rank)
+    return replace(queue, delays={**queue.delays, sid: Delay(now + startup.up_s, startup.tenants, later)})

@@ -8,7 +8,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 
+from kvorum.access.rights.tenants import tenants_of
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
@@ -18,7 +20,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.start_order import Group, backwards, groups
+from kvorum.lifecycle.start_order import Group, backwards, groups, shutdown_s
 
 WORKERS = 4
 """The default number of guests that are started or shut down at the same time."""
@@ -74,8 +76,7 @@ async def shut_down_in_order(
     host_shutdown = origin is Origin.HOST
 
     async def shut_down(vmid: int, log: TaskLog) -> None:
-        down_s = _startup(manager, vmid).down_s
-        seconds = timeout_s if down_s is None else down_s
+        seconds = shutdown_s(_startup(manager, vmid), timeout_s)
         log.line(f"Stopping {manager.label(vmid)} (timeout = {seconds:g} seconds)")
         deadline = time.monotonic() + seconds
         operation = Operation(
@@ -146,6 +147,6 @@ def starts_at_boot(manager: GuestManager, vmid: int) -> bool:
 def _startup(manager: GuestManager, vmid: int) -> Startup:
     """Returns a guest's ``startup`` setting, or an empty setting if its configuration can't be read."""
     try:
-        return manager.registry.config(vmid).startup
+        return replace(manager.registry.config(vmid).startup, tenants=tenants_of(manager.store, vmid))
     except KvorumError:
         return Startup(None, None, None)

@@ -3,6 +3,9 @@
 Guests with the same ``order`` number in their ``startup`` setting form a group. Groups with lower numbers
 start first, and guests without a number start last. After starting a group, the node waits for the longest
 ``up`` delay in that group. The shutdown is in reverse order.
+
+A guest's delay binds another guest only if each of its tenants could change that guest too. So the delays of
+the administrators' own guests bind all. The other delays together hold a guest up for ``FOREIGN_DELAY_S``.
 """
 
 from __future__ import annotations
@@ -15,6 +18,9 @@ from kvorum.guests.config.values import Startup
 
 LONGEST_DELAY_S = 300
 """The limit of a node's option ``startall-onboot-delay``."""
+FOREIGN_DELAY_S = 60
+TENANTS_DOWN_S = 600
+"""The limit of a tenant's ``down`` while other guests or the node wait for the shutdown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,16 +37,38 @@ def groups(startups: Mapping[int, Startup]) -> list[Group]:
 
     Returns the groups in start order. The guests in each group are sorted by id.
     """
-
-    def rank(vmid: int) -> tuple[bool, int]:
-        order = startups[vmid].order
-        return (order is None, order or 0)
-
-    ordered = sorted(startups, key=lambda vmid: (rank(vmid), vmid))
-    vmids_by_rank = [tuple(vmids) for _, vmids in itertools.groupby(ordered, key=rank)]
-    return [Group(vmids, max(startups[vmid].up_s or 0 for vmid in vmids)) for vmids in vmids_by_rank]
+    # When the delays so far end, by their guests' tenants. ``alone`` leaves out the waits for other tenants.
+    ends: dict[frozenset[str], int] = {}
+    alone: dict[frozenset[str], int] = {}
+    starts: dict[tuple[int, int], list[int]] = {}
+    for place, vmids in enumerate(_by_rank(startups)):
+        latest = max(ends.values(), default=0)
+        bound = {
+            tenants: max((end for others, end in alone.items() if others <= tenants), default=0)
+            for tenants in {startups[vmid].tenants for vmid in vmids}
+        }
+        for vmid in vmids:
+            tenants, up_s = startups[vmid].tenants, startups[vmid].up_s or 0
+            at = min(latest, bound[tenants] + FOREIGN_DELAY_S)
+            starts.setdefault((at, place), []).append(vmid)
+            ends[tenants] = max(ends.get(tenants, 0), at + up_s)
+            alone[tenants] = max(alone.get(tenants, 0), bound[tenants] + up_s)
+    times = [*sorted(starts), (max(ends.values(), default=0), 0)]
+    return [Group(tuple(starts[this]), later[0] - this[0]) for this, later in itertools.pairwise(times)]
 
 
 def backwards(startups: Mapping[int, Startup]) -> Sequence[Group]:
-    """Groups the guests as ``groups`` does, but in shutdown order and without delays between the groups."""
-    return [Group(group.vmids, 0) for group in reversed(groups(startups))]
+    """Groups the guests by their ``order``, in shutdown order and without delays between the groups."""
+    return [Group(vmids, 0) for vmids in reversed(_by_rank(startups))]
+
+
+def shutdown_s(startup: Startup, default_s: int) -> int:
+    """Returns the time limit for a guest's shutdown that others wait for."""
+    if startup.down_s is None:
+        return default_s
+    return min(startup.down_s, max(default_s, TENANTS_DOWN_S)) if startup.tenants else startup.down_s
+
+
+def _by_rank(startups: Mapping[int, Startup]) -> list[tuple[int, ...]]:
+    ordered = sorted(startups, key=lambda vmid: (startups[vmid].rank, vmid))
+    return [tuple(vmids) for _, vmids in itertools.groupby(ordered, key=lambda vmid: startups[vmid].rank)]

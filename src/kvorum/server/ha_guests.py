@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
+from kvorum.access.rights.tenants import tenants_of
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
@@ -14,6 +15,7 @@ from kvorum.lifecycle import power
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.start_order import TENANTS_DOWN_S
 from kvorum.operations.migration.departure import until_gone
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.replication.copies.failover_runner import Failovers
@@ -38,6 +40,7 @@ class NodeGuests:
         self._migrations = migrations
         self._host = host
         self._shutdown = shutdown
+        self._is_going_down = False
         self._failovers = failovers
         self._failures = failures
 
@@ -100,6 +103,8 @@ class NodeGuests:
             return
         if timeout is None:
             timeout = guest.config.startup.down_s or STOP_S
+            if self._is_going_down and tenants_of(self._manager.store, vmid):
+                timeout = min(timeout, TENANTS_DOWN_S)
         if timeout == 0:
             operation = Operation(Kind.STOP, vmid, Origin.HA, without_quorum=True)
         else:
@@ -111,6 +116,7 @@ class NodeGuests:
 
     def announce_shutdown(self, *, going: bool) -> None:
         """Note whether the node is shutting down or rebooting. Tasks that would delay it are cancelled."""
+        self._is_going_down = going
         self._shutdown.announce(going=going)
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:

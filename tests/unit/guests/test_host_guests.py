@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -327,3 +328,24 @@ async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch
 
 def test_a_host_gives_a_guest_three_minutes() -> None:
     assert ordered.SHUTDOWN_TIMEOUT_S == 180
+
+
+async def test_a_tenant_holds_up_neither_the_boot_nor_the_shutdown_for_long(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.store.write(
+        "user.cfg",
+        "".join(f"user:{name}@pve:1:0::::::\n" for name in ("a", "b", "boss"))
+        + "group:team:a@pve::\npool:a::100::\npool:a/db::101,104::\nacl:1:/pool/a:@team:PVEVMAdmin:\n"
+        "acl:1:/vms/103:b@pve:PVEVMAdmin:\nacl:1:/vms/102:a@pve:PVEVMUser:\n"
+        "acl:1:/:boss@pve:Administrator:\nacl:1:/vms/102:boss@pve:PVEVMAdmin:\n",
+    )
+    for vmid, startup in enumerate(("0,up=50,down=9000", "1,up=9000", "2,up=700,down=9000", "3", "4"), 100):
+        await world.guest(vmid, f"onboot: 1\nstartup: {startup}\n")
+    monkeypatch.setattr(ordered, "clock", AsyncMock())
+    steps = [line.split()[:3] for line in (await world.up()).lines if not line.startswith("VM ")]
+    assert [" ".join(step[1:]) for step in steps] == [
+        "VM 100", "50 s", "VM 101", "10 s", "VM 102", "700 s", "VM 103", "8290 s", "VM 104",
+    ]  # fmt: skip
+    text = (await world.down()).text
+    assert "VM 100 (timeout = 600 " in text and "VM 102 (timeout = 9000 " in text

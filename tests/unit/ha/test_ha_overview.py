@@ -108,6 +108,9 @@ def test_a_guest_shows_that_it_waits_for_its_turn_to_start() -> None:
     )
     troubles = [row.get("kvorum-trouble") for row in overview(facts)[-2:]]
     assert troubles == [None, "vm:101 waits for its turn in the start order of n1."]
+    behind = advance(StartQueue(), startups, 0.0, 4).behind
+    facts = replace(facts, lrms={"n1": LrmReport("active", Mode.ACTIVE, AT, queued=queued, behind=behind)})
+    assert overview(facts)[-1]["kvorum-trouble"] == "vm:101 waits for vm:100 in the start order of n1."
 
 
 def test_resources_are_sorted_by_number() -> None:

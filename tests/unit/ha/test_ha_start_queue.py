@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from kvorum.guests.config.values import Startup
 from kvorum.ha.start_queue import PATIENCE_S, StartQueue, advance, started
 
@@ -53,3 +55,17 @@ def test_a_guest_that_keeps_crashing_delays_the_others_only_once() -> None:
     assert "vm:101" in queue.admitted
     queue = started(advance(advance(queue, {}, 62, 4), both, 900, 4), "vm:100", 900)
     assert not advance(queue, later, 901, 4).admitted
+
+
+def of_tenants(names: str, *startups: str) -> dict[str, Startup]:
+    pairs = zip(guests(*startups).items(), names, strict=True)
+    return {sid: replace(each, tenants=frozenset(name.strip())) for (sid, each), name in pairs}
+
+
+def test_a_tenants_delays_bind_its_own_guests_and_hold_up_the_others_for_a_minute_in_all() -> None:
+    waiting = of_tenants("aaabb", "0,up=50", "1,up=100", "2", "3,up=5", "")
+    assert start_times(waiting, slots=4) == [0, 51, 152, 60, 66]
+
+
+def test_an_administrators_delay_binds_everybody() -> None:
+    assert start_times(of_tenants("a b", f"0,up={10**400}", "1,up=100", ""), slots=4) == [0, 60, 161]

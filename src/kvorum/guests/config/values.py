@@ -12,6 +12,8 @@ from dataclasses import dataclass
 
 from kvorum.core import property_string
 
+_FOR_EVER_S = 1 << 31
+"""Limits a time, so that adding it to the clock can't overflow."""
 _DOMAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]{0,252}")
 
 
@@ -51,15 +53,21 @@ class Startup:
     """The delay after this guest's start, before the next guests start."""
     down_s: int | None
     """The time limit for this guest's shutdown."""
+    tenants: frozenset[str] = frozenset()
+    """Who may change this setting, apart from administrators. It comes from the permissions."""
+
+    @property
+    def rank(self) -> tuple[bool, int]:
+        """The key that sorts guests into their start order. Guests without a number come last."""
+        return self.order is None, self.order or 0
 
     @classmethod
     def parse(cls, text: str) -> Startup:
         """Parse ``order=…,up=…,down=…`` or ``ORDER``; raises ``ValueError``."""
         parts = property_string.parse(text, "order")
         check_known_keys(parts, "startup", ("order", "up", "down"))
-        return cls(
-            whole_number(parts, "order", 0), whole_number(parts, "up", 0), whole_number(parts, "down", 0)
-        )
+        order, up_s, down_s = (whole_number(parts, key, 0) for key in ("order", "up", "down"))
+        return cls(order, up_s and min(up_s, _FOR_EVER_S), down_s and min(down_s, _FOR_EVER_S))
 
 
 def words(text: str) -> list[str]:

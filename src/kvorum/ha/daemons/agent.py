@@ -19,6 +19,7 @@ from typing import Protocol
 import msgspec
 import psutil
 
+from kvorum.access.rights.tenants import tenants_of
 from kvorum.core import clock, node_memory, reconciler
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
@@ -260,7 +261,11 @@ class GuestAgent(Participant):
         """Returns ``jobs`` without the starts whose turn has not come yet."""
         wanted = {job.sid for job in jobs if job.action is Action.START}
         wanted |= self._starts.admitted.keys() & self._jobs.keys()  # QEMU runs before its start has ended
-        queue = advance(self._starts, self._facts.startups(wanted), clock.now(), START_SLOTS)
+        startups = {
+            sid: replace(startup, tenants=tenants_of(self._store, vmid_of(sid)))
+            for sid, startup in self._facts.startups(wanted).items()
+        }
+        queue = advance(self._starts, startups, clock.now(), START_SLOTS)
         self._starts = queue
         return [job for job in jobs if job.sid in queue.admitted or job.sid not in queue.waiting]
 
@@ -451,6 +456,7 @@ class GuestAgent(Participant):
         ``needed`` is whether this node needs a lease. ``others`` contains the ids of the guests that run on
         this node but are not managed by HA.
         """
+        queued, behind = self._starts.queued[: reports.MAX_WAITING], self._starts.behind
         report = LrmReport(
             "active" if needed and self._grant.until else "idle",
             self._agent.mode,
@@ -459,7 +465,8 @@ class GuestAgent(Participant):
             slow_reason=self._grant.slow_reason,
             watchdog=self._grant.watchdog,
             failed=reports.truncate_failed(self._failed),
-            queued=tuple(self._starts.queued[: reports.MAX_WAITING]),
+            queued=tuple(queued),
+            behind={sid: behind[sid] for sid in queued if sid in behind},
             failed_disks=reports.truncate_disks(disks),
         )
         if (content := (report, clock.now() // TICK_S)) == self._last_report:

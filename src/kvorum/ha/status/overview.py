@@ -331,7 +331,8 @@ def _service(sid: str, facts: Facts) -> Row:
     if (shortage := facts.shortages.get(sid)) and "kvorum-waits" not in row:
         row["kvorum-trouble"], row["kvorum-lacks"] = shortage.message, str(shortage.code)
     if node in facts.lrms and sid in facts.lrms[node].queued:
-        _add_trouble(row, f"{sid} waits for its turn in the start order of {node}.")
+        cause = facts.lrms[node].behind.get(sid, "its turn")
+        _add_trouble(row, f"{sid} waits for {cause} in the start order of {node}.")
     if (record := facts.failovers.get(sid)) and not record.is_voluntary:
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
         if record.damaged:

@@ -132,6 +132,8 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The first ``MAX_WAITING`` resources that wait on this node for their turn to start."""
     failed_disks: Mapping[str, FailedDisk] = {}
     """The resources whose local disk has failed (see ``truncate_disks``)."""
+    behind: Mapping[str, str] = {}
+    """The resource whose start or delay each of ``queued`` waits for, if there is one."""
 
 
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
