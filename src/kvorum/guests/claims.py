@@ -1,7 +1,8 @@
 """Finds the volumes that guests' configurations name. Such a volume must not be removed.
 
 Every mention counts: a drive, an unused disk, a pending change, a snapshot, saved memory, a line that can't
-be parsed, and a comment.
+be parsed, and a comment. The exception is free text from the API, with which one user could keep another's
+volume: such settings don't count, and notes are stored so that they name no disk (``config/document.py``).
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from kvorum.core import comments
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.ids import VolumeId
@@ -18,17 +20,18 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.config.references import VolumeReference, volume_references
-from kvorum.guests.configs import parse_config
+from kvorum.guests.configs import CLASSES, parse_config
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
-from kvorum.storage.names import is_lun, wwid_of
+from kvorum.storage.names import file_name, is_lun, owner, wwid_of
 from kvorum.store import File, Store
 
 _HEADER = re.compile(r"\s*\[(.*)\]\s*")
-_KEY = re.compile(r"\s*([a-z]+\d*)\s*:")
-_MAX_FILES_IN_LOOP = 10
-"""More files than this are scanned in a thread. Thousands of configurations add up to megabytes."""
+_KEY = re.compile(r"\s*([a-z][a-z_-]*\d*)\s*:")
+_NAMES_FILES = re.compile(r"args|cdrom|cicustom|dev\d+|hookscript|unused\d+|vmstate")
+_MAX_BYTES_IN_LOOP = 16 << 10
+"""More than this is scanned in a thread. Thousands of configurations add up to megabytes."""
 
 
 class ConfigurationClaims(Claimant):
@@ -54,7 +57,20 @@ class ConfigurationClaims(Claimant):
         def scan() -> list[Claim]:
             return [claim for file in files for claim in claims_in(file, store.node, file.path in running)]
 
-        return scan() if len(files) <= _MAX_FILES_IN_LOOP else await asyncio.to_thread(scan)
+        is_small = sum(len(file.data) for file in files) <= _MAX_BYTES_IN_LOOP
+        return scan() if is_small else await asyncio.to_thread(scan)
+
+    def waiting_for(self, volume: VolumeId) -> Iterator[Claim]:
+        """No VM may get a container's new volume, because the node would mount what that VM writes."""
+        store, paths = self._store, self._store.guests()
+        if (path := paths.get(str(owner(volume)))) and GuestType.of_path(path) is GuestType.CONTAINER:
+            for ref in references_of(store, GuestType.VM, file_name(volume)):
+                home = paths.get(str(ref.vmid), path)
+                yield Claim(
+                    name=str(ref.volume), type=self.label, holder=home, remedy=ref.remedy,
+                    reason=f"VM {ref.vmid} names the missing volume as {ref.location}",
+                    elsewhere=home.split("/")[1] != store.node,
+                )  # fmt: skip
 
     def _running_elsewhere(self, files: Iterable[File]) -> set[str]:
         """Returns the paths of the running guests on those other online nodes that have one of the files."""
@@ -77,7 +93,7 @@ def claims_in(file: File, node: str, runs_elsewhere: bool) -> Iterator[Claim]:
         if header := _HEADER.fullmatch(line):
             section = header[1]
         key = match[1] if (match := _KEY.match(line)) else ""
-        for name in names_in(line):
+        for name in _named_by(type, key, line):
             reason, remedy = f"line {number} of /etc/pve/{file.path} names it", "remove that line first"
             if guest and (is_disk_key(key) or key.startswith(("unused", "vmstate"))):
                 reason, remedy = _explain(type, guest["vmid"], section, key)
@@ -89,6 +105,19 @@ def claims_in(file: File, node: str, runs_elsewhere: bool) -> Iterator[Claim]:
             if guest and runs_elsewhere and not section and is_disk_key(key):
                 reason = f"{type.noun} {guest['vmid']} is running on node '{home}'"
                 yield replace(claim, reason=reason, strength=Strength.USES)
+
+
+def _named_by(type: GuestType, key: str, line: str) -> frozenset[str]:
+    """Returns the names in a line, except for those in the free text of a valid setting."""
+    names, schema = names_in(line), CLASSES[type].schema
+    if not names or not schema.knows(key) or _NAMES_FILES.fullmatch(key) or "\r" in line.strip():
+        return names
+    value, comment = comments.split(key, line.partition(":")[2].strip())
+    try:
+        schema.normalize(key, value)
+        return names_in(f"{Disk.parse(value).file if is_disk_key(key) else ''} {comment}")
+    except ValueError:
+        return names
 
 
 def _explain(type: GuestType, vmid: str, section: str, key: str) -> tuple[str, str]:

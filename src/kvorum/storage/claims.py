@@ -98,6 +98,10 @@ class Claimant(ABC):
         """Returns a clause that says why nobody may remove a storage, or "". Does no I/O."""
         return ""
 
+    def waiting_for(self, volume: VolumeId) -> Iterable[Claim]:
+        """Returns claims that must not come to mean a new volume. The caller compares their names with it."""
+        return ()
+
     def reserved_names(self) -> Mapping[VolumeId, str]:
         """Returns the ids that no new volume may get, each with the reason. This call blocks."""
         return {}

@@ -231,10 +231,20 @@ class Volumes:
     def check_name(self, volume: VolumeId) -> None:
         """Raise ``StorageError`` if a new volume must not get this name, although it is free. This blocks."""
         self.check_unfrozen(volume, "created")
+        self.check_not_awaited(volume)
         for claimant in self._claimants:
             for name, reason in claimant.reserved_names().items():
                 if (name.storage, names.file_name(name)) == (volume.storage, names.file_name(volume)):
                     raise StorageError(f"can't create '{volume}': {reason}")
+
+    def check_not_awaited(self, volume: VolumeId) -> None:
+        """Raise ``StorageError`` if the wrong holder would get a new volume. ``check_name`` includes this."""
+        places = _Places(self._storage)
+        for claimant in self._claimants:
+            for claim in claimant.waiting_for(volume):
+                is_same = any(place == places.of(volume) for place, _ in places.named(claim.name))
+                if is_same and (not claim.elsewhere or self._is_shared(volume.storage)):
+                    raise StorageError(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
 
     def frozen(self, volume: VolumeId) -> str:
         """Returns a clause that says why a volume must stay as it is, or ""."""

@@ -63,3 +63,22 @@ async def test_a_guest_that_stays_keeps_all_volumes(world: World) -> None:
     with pytest.raises(KvorumError):
         await removal(world).destroy(100, unreferenced=True, who="root@pam", log=world.log)
     assert remaining_volumes(world) == set(NAMES.values())
+
+
+async def test_another_guests_free_text_keeps_no_volume(world: World) -> None:
+    volume, path = "local:100/vm-100-disk-0.raw", world.root / "local/images/100/vm-100-disk-0.raw"
+    await world.shared.write("nodes/n1/lxc/102.conf", "")
+    notes = f"scsi0: {volume}\n{path}\n"
+    texts = {"description": notes, "env": f"A={volume}", "entrypoint": str(path)}
+    texts["mp0"] = f"local:102/vm-102-disk-0.raw,mp=/ {volume}"
+    config = await world.nodes["n1"].manager.registry.edit(102, texts, who="a@pve")
+    await removal(world).destroy(100, who="root@pam", log=world.log)
+    assert not path.exists() and config.document.description == notes
+
+
+@pytest.mark.parametrize("start", ["#scsi0: ", "scsi0: ", "args: ", "memory: ", "memory: 64 # ", "csi0: "])
+async def test_a_removal_says_which_line_keeps_a_volume(world: World, start: str) -> None:
+    await world.shared.write("nodes/n1/qemu-server/102.conf", f"{start}local:100/vm-100-disk-0.raw\n")
+    await removal(world).destroy(100, who="root@pam", log=world.log)
+    assert "named" in remaining_volumes(world)
+    assert "102" in world.log.text.partition("keeping 'local:100/vm-100-disk-0.raw', because")[2]

@@ -37,8 +37,9 @@ _RAW_PROSE = ("lxc.environment", "lxc.execute.", "lxc.hook.", "lxc.init.")
 """The raw keys whose values are commands or variables, in which a ``#`` begins no comment."""
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
-_BREAKS = "\x7f\x85\u2028\u2029"
-"""Characters above U+001F that other programs may treat as line ends."""
+_ENCODED = re.compile(
+    r"[\x00-\x09\x0b-\x1f%\x7f\x85\u2028\u2029]|(?:(?<=vm)|(?<=base)|(?<=subvol))-(?=\d+-)|(?<=\.scsi)-"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -373,9 +374,8 @@ def _last_text(lines: Sequence[str]) -> int:
 def _comment(text: str) -> list[str]:
     """Convert the description of a guest or a section to comment lines.
 
-    Only ``%``, ASCII control characters and other characters that could end a line are percent-encoded.
+    Only ``%``, ASCII control characters and other characters that could end a line are percent-encoded. So
+    is a dash in a disk's name, because a comment that names a disk keeps it from being removed.
     """
-    lines = text.removesuffix("\n").split("\n") if text else []
-    return [
-        "#" + "".join(quote(c) if c < " " or c == "%" or c in _BREAKS else c for c in line) for line in lines
-    ]
+    text = _ENCODED.sub(lambda match: quote(match[0]).replace("-", "%2D"), text)
+    return [f"#{line}" for line in text.removesuffix("\n").split("\n")] if text else []

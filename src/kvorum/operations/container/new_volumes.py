@@ -6,16 +6,15 @@ from collections.abc import Callable, Collection, Mapping
 
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.claims import check_luns, references_of
+from kvorum.guests.claims import check_luns
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.container_config import ROOT
 from kvorum.operations.volumes.creation import whole_kib
 from kvorum.operations.volumes.unfinished import VolumeOperation
-from kvorum.storage import Storages, names
+from kvorum.storage import Storages
 from kvorum.storage.space import Need
 from kvorum.store import Store
 
@@ -60,25 +59,6 @@ class NewVolumes:
         if errors:
             raise ParameterError(errors, causes=causes)
         await check_luns(self._storages, self._vmid, self._disks, GuestType.CONTAINER)
-        await self._check_no_vm_waits()
-
-    async def _check_no_vm_waits(self) -> None:
-        """Refuse new volumes while a VM names a missing volume with the container's id.
-
-        A new volume could get that name, and the VM could then write its blocks.
-        """
-        for ref in references_of(self._store, GuestType.VM, f"-{self._vmid}-") if self.wanted else ():
-            if names.owner(ref.volume) == self._vmid and not await self._exists(ref.volume):
-                raise GuestError(
-                    f"CT {self._vmid} can't get a new volume, because VM {ref.vmid} names the missing volume "
-                    f"'{ref.volume}' as {ref.location}; remove that from the VM, or choose another id"
-                )
-
-    async def _exists(self, volume: VolumeId) -> bool:
-        try:
-            return await self._storages.of(volume).exists(volume)
-        except KvorumError:
-            return False
 
     def growth(self, data_bytes: int, replaced: Collection[VolumeId]) -> list[Need]:
         """Returns the space that the new volumes take while the root volume gets ``data_bytes`` of files.
@@ -96,7 +76,6 @@ class NewVolumes:
 
     async def create(self, operation: VolumeOperation, log_line: Callable[[str], None]) -> dict[str, str]:
         """Create the new volumes. Returns the settings of all volumes, with their names and real sizes."""
-        await self._check_no_vm_waits()  # again, because only an existing container keeps VMs away
         settings = {}
         for key in sorted(self._disks, key=lambda key: key != ROOT):  # the root volume becomes disk-0
             disk = self._disks[key]

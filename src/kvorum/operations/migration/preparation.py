@@ -167,6 +167,7 @@ class Preparation:
             if volume is None:
                 del session.volumes[disk.key]
             else:
+                self._storages.volumes.check_not_awaited(volume)
                 session.volumes[disk.key] = volume
             session.save()
 

@@ -35,7 +35,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
-from kvorum.guests.claims import ConfigurationClaims, guests_naming
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
@@ -556,7 +556,7 @@ class Unfinished:
             if isinstance(error, VolumeNeeded) and error.is_kept:
                 if error.claims[0].type == FOREIGN_SNAPSHOT:  # nobody else will remove it
                     task_log.warn(f"{prefix}: {error}, and then the disk with 'pvesm free {name}'")
-                elif all(claim.type != ConfigurationClaims.label for claim in error.claims):
+                elif not any(f"/{note.vmid}.conf[" in claim.holder for claim in error.claims):
                     task_log.line(f"{prefix}: keeping '{name}', because {error.reasons}")
                 return True
             reason = error.reasons if isinstance(error, VolumeNeeded) else str(error)
