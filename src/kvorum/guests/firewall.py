@@ -25,9 +25,11 @@ def giving(store: Store, vmid: int | str, rules: str) -> list[Write | Delete]:
     return [Delete(path(vmid))] if store.read(path(vmid)) is not None else []
 
 
-async def overwrite(store: Store, vmid: int, rules: str, who: str, log_line: Callable[[str], None]) -> None:
-    """Give a guest that a restore overwrites the rules in its backup."""
-    if operations := giving(store, vmid, rules):
+async def overwrite(
+    store: Store, vmid: int, rules: str | None, who: str, log_line: Callable[[str], None]
+) -> None:
+    """Give a guest that a restore overwrites the rules in its backup. With ``None``, its rules stay."""
+    if rules is not None and (operations := giving(store, vmid, rules)):
         await store.transact(operations, who=who)
         if not rules:
             log_line(f"removed '{path(vmid)}', because the backup has no firewall rules")

@@ -24,7 +24,7 @@ from kvorum.interface.declare import (
     Upload,
     Work,
 )
-from kvorum.interface.decode import Pairs
+from kvorum.interface.decode import Pairs, check_lengths
 from kvorum.interface.permission import ROOT, authorise
 from kvorum.interface.requirements import Anyone, LoggedIn
 from kvorum.interface.router import Listing, Match, Route, Trait
@@ -119,6 +119,8 @@ class Caller:
         method = target.method
         if identity is not None and identity.token is not None and not method.allow_token:
             raise PermissionDenied("Permission check failed (API tokens may not call this method)")
+        if identity is None or identity.node is None:  # nodes send whole files
+            check_lengths(method.parameters, pairs)
         if not isinstance(method.permission, Anyone):
             authorise(method.permission, identity, self._authority, _path_variables(match.values, pairs))
 

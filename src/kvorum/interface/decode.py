@@ -47,6 +47,20 @@ MAX_PARAMETERS = 4096
 
 A request with more parameters is refused before they are validated.
 """
+MAX_CHARACTERS = 128 << 10
+"""The limit of every parameter that declares no larger one. It is Linux's limit for a command's argument."""
+
+
+def check_lengths(model: type[Parameters], pairs: Pairs) -> None:
+    """Raise ``ParameterError`` if a parameter is too long. The values of an array count together."""
+    lengths: dict[str, int] = {}
+    for name, text in pairs:
+        lengths[name] = lengths.get(name, 0) + len(text)
+    for name in (name for name, length in lengths.items() if length > MAX_CHARACTERS):
+        fields = (field for key, field in model.model_fields.items() if name in (key, field.alias))
+        declared = (getattr(rule, "max_length", 0) for field in fields for rule in field.metadata)
+        if lengths[name] > (limit := max(filter(None, declared), default=MAX_CHARACTERS)):
+            raise ParameterError({name[:100]: f"value may only be {limit} characters long"})
 
 
 def read_form(text: str) -> Pairs:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -19,6 +18,7 @@ from pydantic_core import CoreSchema
 
 from kvorum.core import calendar_event
 
+MAX_LIST_VALUES = 10_000
 _SEPARATOR = re.compile(r"[,;\0\s]+")
 
 
@@ -73,15 +73,16 @@ def split_list(text: str) -> list[str]:
     return [part for part in _SEPARATOR.split(text) if part]
 
 
-def _split_each(value: object) -> object:
-    if isinstance(value, str):
-        return split_list(value)
-    if isinstance(value, Sequence):
-        return [part for item in value for part in (split_list(item) if isinstance(item, str) else [item])]
-    return value
+def split_each(value: object) -> list[object]:
+    """Returns the values of a list that came as one text, or as several. Raises ``ValueError``."""
+    items = value if isinstance(value, list | tuple | set | frozenset) else [value]
+    values = [part for item in items for part in (split_list(item) if isinstance(item, str) else [item])]
+    if len(values) > MAX_LIST_VALUES:
+        raise ValueError(f"the list has {len(values)} values; at most {MAX_LIST_VALUES} are allowed")
+    return values
 
 
-TextList = Annotated[tuple[str, ...], BeforeValidator(_split_each)]
+TextList = Annotated[tuple[str, ...], BeforeValidator(split_each)]
 """A ``-list`` parameter: ``a,b;c d`` becomes ``("a", "b", "c", "d")``."""
 
 

@@ -6,7 +6,14 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, ClassVar, TypeVar
 
-from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, create_model, model_validator
+from pydantic import (
+    AfterValidator,
+    BeforeValidator,
+    Field,
+    WithJsonSchema,
+    create_model,
+    model_validator,
+)
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
@@ -15,26 +22,21 @@ from kvorum.guests.config.schema import Schema, refuse_empty_parts
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm_config.meanings import meaning
 from kvorum.guests.vm_config.options import SCHEMA
-from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid, split_list
+from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid
+from kvorum.interface.formats import split_each
 from kvorum.store import Store
 
 P = TypeVar("P", bound=Parameters)
 
 
-def _split_each(value: object) -> object:
-    parts = value if isinstance(value, list | tuple) else [value]
-    return [word for part in parts for word in (split_list(part) if isinstance(part, str) else [part])]
-
-
-VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
+VmidList = Annotated[tuple[Vmid, ...], Field(fail_fast=True), BeforeValidator(split_each)]
 """A parameter that lists guest ids. Clients can separate the ids by commas, or repeat the parameter."""
 
 
 def _short_unit(size: str) -> str:
     """Normalize the unit of a size. For example, ``4 GB``, ``4GiB`` and ``4g`` all become ``4G``."""
-    return re.sub(
-        r"\s*([KMGT]?)(?:i?B)?$", lambda match: match[1].upper(), size, count=1, flags=re.IGNORECASE
-    )
+    match = re.fullmatch(r"([+\d.]+)\s*([KMGT]?)(?:i?B)?", size, flags=re.IGNORECASE)
+    return match[1] + match[2].upper() if match else size
 
 
 NewSize = Annotated[
@@ -71,6 +73,7 @@ def refused(reason: str) -> AfterValidator:
 
 
 LONGEST_SETTING = 8192
+ALL_NUMBERED_SETTINGS = 65_536
 _MAX_LENGTHS = {"sshkeys": 65_536, "tags": 2048}
 
 
@@ -189,6 +192,7 @@ def emptied(parameters: Parameters, non_settings: frozenset[str], schema: Schema
 
 def _checked_settings(parameters: Parameters, non_settings: frozenset[str], schema: Schema) -> dict[str, str]:
     values = parameters.model_dump(exclude_none=True, by_alias=True)
+    check_total({key: str(value) for key, value in values.items() if key not in non_settings}, {})
     result, errors = {}, {}
     for key, value in values.items():
         try:
@@ -211,6 +215,20 @@ def _check_length(key: str, value: str) -> None:
     """
     if len(value) > (limit := _MAX_LENGTHS.get(key, LONGEST_SETTING)):
         raise ValueError(f"the value has {len(value)} characters; at most {limit} are allowed")
+
+
+def check_total(new: Mapping[str, str], present: Mapping[str, str]) -> None:
+    """Raise ``ParameterError`` if a guest's numbered settings, such as ``mp0``, grow past their limit."""
+    before, after = (
+        {key: len(value) for key, value in each.items() if key[-1].isdigit()}
+        for each in (present, {**present, **new})
+    )
+    if (total := sum(after.values())) > max(ALL_NUMBERED_SETTINGS, sum(before.values())):
+        message = (
+            f"the guest's drives, cards and devices would have {total} characters; at most "
+            f"{ALL_NUMBERED_SETTINGS} are allowed"
+        )
+        raise ParameterError({max(sorted(after.keys() & new), key=after.__getitem__): message})
 
 
 def words(text: str | None) -> list[str]:

@@ -55,6 +55,8 @@ BODY_TIMEOUT_S = 30.0
 MAX_ANONYMOUS_BODY_BYTES = 16 << 10
 """The maximum body size in bytes for a request without credentials, such as a login or a cluster join."""
 
+_MAX_BYTES_IN_LOOP = 32 << 10
+"""A larger body is parsed in a thread."""
 _READ_ONLY_VERBS = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
@@ -352,6 +354,8 @@ class Api:
                 body = await (_read_anonymous_body(request) if short else request.read())
         except TimeoutError:
             raise ParameterError({}, f"the body was not received within {BODY_TIMEOUT_S:g} s") from None
+        if len(body) > _MAX_BYTES_IN_LOOP:
+            return [*pairs, *await asyncio.to_thread(_parse_body, request.content_type, body)]
         return [*pairs, *_parse_body(request.content_type, body)]
 
 

@@ -275,3 +275,19 @@ async def test_the_settings_of_a_restore_are_prepared_and_its_password_is_masked
     assert re.match(r"virtio=BC:24:11", settings["net0"])
     text = await tenants.call("GET /nodes/{node}/vzdump/extractconfig", ALL, volume=RESTORE["archive"])
     assert text == "cipassword: **********\nmemory: 16\n"
+
+
+@pytest.mark.parametrize("may_change", [False, True])
+async def test_a_restore_removes_a_filter_only_with_the_right_to(tenants: Tenants, may_change: bool) -> None:
+    card, rules = "virtio=BC:24:11:00:00:01,bridge=vmbr0", f"firewall/{MINE}.fw"
+    write_archive(
+        tenants.root / "vz/dump" / BACKUP, f"net0: {card}\nnet1: {card},firewall=0\n", {}, compress=""
+    )
+    await tenants.node.manager.registry.edit(MINE, {"net0": f"{card},firewall=1"}, who="root@pam")
+    await tenants.store.write(rules, "[OPTIONS]\nenable: 1\n")
+    rights = {(f"/vms/{MINE}", "VM.Backup"), SPACE, ELSEWHERE["net"]}
+    rights |= {(f"/vms/{MINE}", "VM.Config.Network")} if may_change else set()
+    log = await finish(await call(tenants, WAYS["overwrite with its own backup"], rights))
+    kept = [tenants.store.read(rules) is not None, "keeps its present firewall rules" in log.text]
+    kept += ["firewall=1" in tenants.settings(MINE)[key] for key in ("net0", "net1")]
+    assert kept == [not may_change] * 4

@@ -31,6 +31,8 @@ Privileges = Mapping[str, bool]
 NOTHING: Privileges = MappingProxyType({})
 EVERYTHING: Privileges = MappingProxyType(dict.fromkeys(sorted(PRIVILEGES), True))
 
+_MAX_PATH_CHARACTERS = 512
+"""A longer path names no object. It comes from a request, and must fill neither the stack nor the cache."""
 _MAX_CACHED_PATHS = 50_000
 _MAX_CACHED_PRINCIPALS = 1_000
 
@@ -131,7 +133,7 @@ class Principal:
         """Returns the privileges on a normalized path such as ``/vms/100``."""
         if self._everything:
             return EVERYTHING
-        if not self._levels:
+        if not self._levels or len(path) > _MAX_PATH_CHARACTERS:
             return NOTHING
         privileges = self._cache.get(path)
         if privileges is None:

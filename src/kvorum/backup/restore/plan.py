@@ -60,7 +60,8 @@ class Plan:
     disks: tuple[ArchiveDisk, ...]
     cloudinit: Mapping[str, Disk]
     """The cloud-init drives. A restore generates them instead of reading them from the archive."""
-    firewall: str = ""
+    firewall: str | None = ""
+    """The guest's rules, or ``None`` if an overwritten guest keeps its own."""
     warnings: tuple[str, ...] = field(default=())
     """Warnings for the user, such as a missing bridge. They are logged before anything is written."""
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)

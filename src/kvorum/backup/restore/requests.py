@@ -17,7 +17,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
-from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root
+from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root, restored_filter
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
@@ -53,7 +53,7 @@ class RestoreWork(Restoring):
         if config is None:
             prepared = replace(prepared, identity=identity)
         else:
-            prepared = _with_roots_settings(ctx, prepared, config)
+            prepared = _with_kept_settings(ctx, prepared, config)
         source = vmid if identity and identity == identities.token_of(ctx.store, vmid) else None
         check_rights(
             ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
@@ -83,10 +83,14 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
     return snapshot
 
 
-def _with_roots_settings(ctx: Context, prepared: Prepared, config: VmConfig) -> Prepared:
+def _with_kept_settings(ctx: Context, prepared: Prepared, config: VmConfig) -> Prepared:
     """Returns a restore that keeps those settings of the overwritten VM that the caller may not remove."""
     plan = prepared.plan
     kept = kept_for_root(ctx, plan.settings, config)
     warnings = [f"{key}: the VM keeps this setting, because only root can remove it" for key in sorted(kept)]
-    plan = replace(plan, settings={**plan.settings, **kept}, warnings=(*plan.warnings, *warnings))
+    filter = restored_filter(ctx, plan.settings, plan.firewall or "", config)
+    plan = replace(
+        plan, settings={**plan.settings, **kept, **filter.cards}, firewall=filter.rules,
+        warnings=(*plan.warnings, *warnings, *filter.warnings),
+    )  # fmt: skip
     return replace(prepared, plan=plan)

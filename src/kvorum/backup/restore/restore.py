@@ -9,6 +9,7 @@ guest runs.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import tempfile
 import time
@@ -115,8 +116,8 @@ class Restores:
         if options.live and not content.random_access:
             raise BackupError(f"'{archive}' {NO_RANDOM_ACCESS}")
         here = NodeResources(self._has_storage, self._manager.starter.resources.bridge_exists)
-        plan = plan_of(
-            options.vmid, content.configs, content.devices, here,
+        plan = await asyncio.to_thread(
+            plan_of, options.vmid, content.configs, content.devices, here,
             unique=options.unique, mac_prefix=mac_prefix, changes=options.changes,
         )  # fmt: skip
         targets = self._targets(options, plan)
@@ -170,7 +171,9 @@ class Restores:
                 if before is None:
                     empty = VmConfig.parse(vmid, "", self._registry.path(vmid))
                     before = empty.edit({"lock": CREATE_LOCK})
-                    await self._registry.create(before, who, prepared.identity, rules=prepared.plan.firewall)
+                    await self._registry.create(
+                        before, who, prepared.identity, rules=prepared.plan.firewall or ""
+                    )
                 new_disks = await self._allocate(prepared, operation, log)
                 after = _restored_config(prepared.plan, new_disks, before)
                 if options.live:

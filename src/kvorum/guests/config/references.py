@@ -11,7 +11,7 @@ Every operation that loops over a guest's volumes gets them from this module::
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from kvorum.core.guest_errors import GuestError
@@ -98,9 +98,24 @@ def volume_references(config: GuestConfig, *, snapshots: bool = True) -> list[Vo
     return refs
 
 
+def distinct_references(config: GuestConfig, whole: Container[str] = ()) -> list[VolumeReference]:
+    """Like ``volume_references``, but a setting that several snapshots share counts only for the first one.
+
+    This saves most of the work for a guest with many snapshots. The snapshots in ``whole`` keep all theirs.
+    """
+    refs, seen = [*_references(config, config.settings, "")], set[tuple[str, str]]()
+    for section in (each for each in config.document.sections if ":" not in each):
+        settings = config.document.values(section)
+        if section != SECTION and section not in whole:
+            settings = dict(settings.items() - seen)
+            seen.update(settings.items())
+        refs += _references(config, settings, section)
+    return refs
+
+
 def own_volumes(config: GuestConfig) -> list[VolumeId]:
     """Returns the volumes that the guest owns, without duplicates. They are destroyed with the guest."""
-    return list(dict.fromkeys(ref.volume for ref in volume_references(config) if ref.is_owned))
+    return list(dict.fromkeys(ref.volume for ref in distinct_references(config) if ref.is_owned))
 
 
 def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeReference], bool]) -> None:

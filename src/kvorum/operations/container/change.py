@@ -87,7 +87,7 @@ class ContainerChanges:
                 change = variables.added_to(change, config)
             _check(config, change, running=running)
             manager.gate.ask_participants(replace(operation, drives=_new_drives(config, change)))
-            new = NewVolumes(manager.store, manager.storages, self._volumes, vmid, _altered(config, change))
+            new = NewVolumes(manager.storages, self._volumes, vmid, _altered(config, change))
             await new.check()
             marked = frozenset() if running else config.to_destroy - change.revert
             dropped = volumes_at(config, (change.delete & config.unused.keys()) | marked)

@@ -64,8 +64,8 @@ class Plan:
     """The existing container that the backup is of (see ``Request.source``)."""
     identity: str = ""
     """The former identity of a container that returns from its backup."""
-    firewall: str = ""
-    """The firewall rules in the backup."""
+    firewall: str | None = ""
+    """The firewall rules in the backup, or ``None`` if the replaced container keeps its own."""
     qcow2: frozenset[str] = frozenset()
     """See ``NewVolumes``."""
 
@@ -131,7 +131,7 @@ class Creation:
         operation = Operation(kind, vmid, Origin.USER, who=who)
         await self._check_id(plan, operation)
         self._manager.gate.check(operation)
-        new = NewVolumes(ctx.store, self._storages, self._volumes, vmid, config.settings, plan.qcow2)
+        new = NewVolumes(self._storages, self._volumes, vmid, config.settings, plan.qcow2)
         if ROOT not in new.wanted:
             raise ParameterError({ROOT: "a new container needs a new root volume; write STORAGE:GIB"})
         config.check_distinct(config.settings)
@@ -195,7 +195,7 @@ class Creation:
                 before = empty.edit(
                     {"hostname": plan.config.hostname, "lock": CREATE_LOCK, "unprivileged": "1"}
                 )
-                await registry.create(before, operation.who, plan.identity, rules=plan.firewall)
+                await registry.create(before, operation.who, plan.identity, rules=plan.firewall or "")
             config = plan.config.edit(await new.create(record, log.line))
             if plan.source:
                 log.line(f"extracting archive '{plan.source}'")

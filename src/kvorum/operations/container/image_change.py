@@ -188,7 +188,7 @@ class ImageChange:
         file = f"{volume.storage}:{Decimal(await manager.storages.of(volume).size(volume)) / (1 << 30):f}"
         settings = {key: str(Disk(file, each)) for key, each in options.items()}
         qcow2 = settings.keys() if volume.name.endswith(".qcow2") else ()
-        return NewVolumes(manager.store, manager.storages, self._volumes, self._vmid, settings, qcow2)
+        return NewVolumes(manager.storages, self._volumes, self._vmid, settings, qcow2)
 
     async def _prepare(
         self, config: ContainerConfig, root: Disk, target: _Newer | VolumeId, log: TaskLog

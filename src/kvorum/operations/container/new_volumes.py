@@ -16,7 +16,6 @@ from kvorum.operations.volumes.creation import whole_kib
 from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import Storages
 from kvorum.storage.space import Need
-from kvorum.store import Store
 
 
 class NewVolumes:
@@ -24,7 +23,6 @@ class NewVolumes:
 
     def __init__(
         self,
-        store: Store,
         storages: Storages,
         volumes: ContainerVolumes,
         vmid: int,
@@ -33,7 +31,6 @@ class NewVolumes:
     ) -> None:
         """The volumes with the keys ``qcow2`` get that format where only it has snapshots."""
         self._qcow2 = qcow2
-        self._store = store
         self._storages = storages
         self._volumes = volumes
         self._vmid = vmid

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -20,7 +21,13 @@ from kvorum.operations.container.creation import Creation, Plan, with_macs
 from kvorum.operations.container.restore_plan import plan_of
 from kvorum.operations.rate import RateLimiter, rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
-from kvorum.operations.rights import Request, check_target, kept_for_root, with_lines_kept_for_root
+from kvorum.operations.rights import (
+    Request,
+    check_target,
+    kept_for_root,
+    restored_filter,
+    with_lines_kept_for_root,
+)
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import StorageEntry, Storages, identities
 
@@ -91,8 +98,12 @@ async def work(
     present = registry.container_config(vmid) if options.force and registry.owner(vmid) else None
     request = Request(Kind.RESTORE, vmid, present, source=vmid, pool=options.pool, type=GuestType.CONTAINER)
     check_target(ctx, request)
+    if present is not None and (password or ssh_keys):
+        ctx.require(request.path, "VM.Allocate")
     backup, identity = await _source(ctx, options)
-    restored = plan_of(backup.saved.config, options, present, usable_storages(ctx).__contains__)
+    restored = await asyncio.to_thread(
+        plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__
+    )
     config, warnings = restored.config, list(restored.warnings)
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
         warnings += [
@@ -102,7 +113,9 @@ async def work(
     if present is not None and (whole := with_lines_kept_for_root(ctx, config, present)) != config:
         warnings.append("the container keeps its raw lines, because only root can remove them")
         config = whole
-    config = config.edit(with_macs(config.settings, mac_prefix(ctx)))
+    filter = restored_filter(ctx, config.settings, backup.saved.firewall, present)
+    warnings += filter.warnings
+    config = config.edit(with_macs({**config.settings, **filter.cards}, mac_prefix(ctx)))
     storages = {mount.volume.storage for mount in config.mounts.values() if mount.volume is not None}
     rate = rate_kib_s(ctx, "restore", options.rate_kib_s, storages)
 
@@ -123,7 +136,7 @@ async def work(
     plan = Plan(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
-        firewall=backup.saved.firewall, qcow2=restored.qcow2,
+        firewall=filter.rules, qcow2=restored.qcow2,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 

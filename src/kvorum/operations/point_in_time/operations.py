@@ -9,7 +9,7 @@ from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.config.references import volume_references
+from kvorum.guests.config.references import distinct_references
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Participant
 from kvorum.lifecycle.container_runner import disk_host, volumes_of
 from kvorum.lifecycle.manager import GuestManager
@@ -94,7 +94,7 @@ def possible_drives(manager: GuestManager, operation: Operation) -> list[Disk]:
     """Returns the drives that a guest may have after an operation."""
     disks = []
     with contextlib.suppress(KvorumError):  # the guest is new, or the operation fails too
-        disks += [ref.disk for ref in volume_references(manager.registry.config(operation.vmid))]
+        disks += [ref.disk for ref in distinct_references(manager.registry.config(operation.vmid))]
     for key, text in operation.changes.items():
         with contextlib.suppress(ValueError, KvorumError):
             disks += [Disk.parse(text)] if is_disk_key(key) else []

@@ -7,10 +7,12 @@ An API method describes its request, and never checks a setting or a volume itse
 Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
 """
 
+from kvorum.operations.rights.filters import restored_filter
 from kvorum.operations.rights.requests import (
     MAY_CLONE,
     Request,
     check_image,
+    check_may_create,
     check_rights,
     check_target,
     kept_for_root,
@@ -21,8 +23,10 @@ __all__ = [
     "MAY_CLONE",
     "Request",
     "check_image",
+    "check_may_create",
     "check_rights",
     "check_target",
     "kept_for_root",
+    "restored_filter",
     "with_lines_kept_for_root",
 ]

@@ -8,7 +8,7 @@ A container shares its node's kernel, so two rules protect the node:
 - The kernel trusts the file system that it mounts. So only root attaches a volume that is not the container's
   own already. ``volumes.py`` has the counterpart, which keeps a container's volume away from VMs.
 
-Each function raises ``PermissionDenied``.
+Each function raises ``PermissionDenied``. The audit log gets its message, so that quotes no free text.
 """
 
 from __future__ import annotations
@@ -69,8 +69,8 @@ def check_whole(
     before = _root_lines(config.raw if isinstance(config, ContainerConfig) else (), was_privileged)
     after = _root_lines(raw, privileged)
     if before != after and not ctx.identity.is_root:
-        key, value = min({*before} ^ {*after} or after)
-        raise PermissionDenied(f"only root can set or remove '{key}: {value}'; ask root to make this change")
+        key, _ = min({*before} ^ {*after} or after)
+        raise PermissionDenied(f"only root can set or remove '{key}'; ask root to make this change")
     _check_cards_and_volumes(ctx, new, config)
 
 
@@ -132,12 +132,9 @@ def _is_volume(key: str) -> bool:
 
 def _check_same(ctx: Context, key: str, old: tuple[str, bool], new: tuple[str, bool]) -> None:
     """Only root may change what a setting opens. Each pair is a value, and whether it is privileged."""
-    if not ctx.identity.is_root and _root_part(key, *old) != _root_part(key, *new):
-        value = new[0] if _root_part(key, *new) else old[0]
+    if old != new and not ctx.identity.is_root and _root_part(key, *old) != _root_part(key, *new):
         hint = "; others can only switch 'nesting' of an unprivileged container" if key == "features" else ""
-        raise PermissionDenied(
-            f"only root can set or remove '{key}: {value}'{hint}; ask root to make this change"
-        )
+        raise PermissionDenied(f"only root can set or remove '{key}'{hint}; ask root to make this change")
 
 
 def _root_part(key: str, value: str, privileged: bool) -> Features | str:

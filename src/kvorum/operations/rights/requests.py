@@ -13,7 +13,8 @@ from kvorum.guests.config.document import RawLine
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.interface import AllOf, AnyOf, Context, Privilege
-from kvorum.operations.rights import containers, settings, volumes
+from kvorum.operations.parameters import check_total
+from kvorum.operations.rights import containers, filters, settings, volumes
 
 MAY_CLONE = AllOf((
     Privilege("/vms/{vmid}", "VM.Clone"),
@@ -82,8 +83,7 @@ def check_target(ctx: Context, request: Request) -> None:
     """
     path, pool = request.path, request.pool
     if request.config is None:
-        if not (pool and ctx.allowed(f"/pool/{pool}", "VM.Allocate")):
-            ctx.require(path, "VM.Allocate")
+        check_may_create(ctx, request.vmid, pool)
     elif pool or request.source != request.vmid or not ctx.allowed(path, "VM.Backup"):
         ctx.require(path, "VM.Allocate")  # the guest is replaced, as by destroying and creating it
     if not pool:
@@ -92,6 +92,14 @@ def check_target(ctx: Context, request: Request) -> None:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
     if request.vmid not in entry.vms:
         ctx.require(f"/pool/{pool}", "VM.Allocate", "Pool.Allocate")
+
+
+def check_may_create(ctx: Context, vmid: int, pool: str | None, *, restores: bool = False) -> None:
+    """Refuse a caller who can't get a guest with this id. A method calls this before it reads any setting."""
+    if not (restores and ctx.allowed(f"/vms/{vmid}", "VM.Backup")) and not (
+        pool and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
+    ):
+        ctx.require(f"/vms/{vmid}", "VM.Allocate")
 
 
 def kept_for_root(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
@@ -123,6 +131,8 @@ def _create(ctx: Context, request: Request) -> None:
 
 def _configure(ctx: Context, request: Request) -> None:
     assert request.config is not None
+    present = {**request.config.settings, **request.config.pending.changes}
+    check_total(request.chosen, present)
     if request.is_container:
         containers.check_change(ctx, request.chosen, request.removed, request.config)
         return
@@ -155,6 +165,8 @@ def _restore(ctx: Context, request: Request) -> None:
 
 def _roll_back(ctx: Context, request: Request) -> None:
     ctx.require(request.path, "VM.Snapshot", "VM.Snapshot.Rollback")
+    if request.config is not None:
+        filters.check_rolled_back(ctx, request.inherited, request.config)
     if request.config is not None and request.is_container:
         _bring(ctx, request, request.inherited)
     elif request.config is not None:

@@ -167,7 +167,7 @@ def _check_use(ctx: Context, key: str, value: str) -> None:
     if ctx.identity.is_root or not _root_only(key, value):
         _check_mapping(ctx, key, value)
         return
-    action = f"set or remove '{key}: {value}'" if value else f"change '{key}'"
+    action = f"set or remove '{key}'" if value else f"change '{key}'"  # 'args' may hold a secret
     raise PermissionDenied(f"only root can {action}; ask root to make this change")
 
 

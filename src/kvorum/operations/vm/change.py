@@ -32,7 +32,7 @@ from kvorum.guests.config.changes import (
 )
 from kvorum.guests.config.devices import STATE_DISKS, render_size
 from kvorum.guests.config.drives import grown_size, is_cloudinit, parse_drives
-from kvorum.guests.config.references import replaced, volume_references
+from kvorum.guests.config.references import replaced
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.running import LogLine
 from kvorum.guests.vm_config import VmConfig
@@ -128,7 +128,7 @@ class Changes:
 
     def _first_attached(self, config: VmConfig, settings: Mapping[str, str]) -> dict[str, str]:
         """Returns the drives that get an unused disk, such as an imported one, with their defaults."""
-        unused = {ref.volume for ref in volume_references(config) if ref.key in config.unused}
+        unused = {disk.volume for disk in config.unused.values() if disk.volume is not None}
         return {
             key: str(with_storage_defaults(key, disk, kind))
             for key, disk in parse_drives(settings).items()

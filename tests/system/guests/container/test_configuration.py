@@ -34,7 +34,7 @@ from kvorum.guests.gate import Kind, Operation
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
 from kvorum.operations.container.creation import Creation, Plan
-from kvorum.storage.errors import NoSpace
+from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.store import Member, Membership
 
 CT, SIZE, TEMPLATE = 500, 0.02, "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"
@@ -242,7 +242,7 @@ async def test_no_container_is_created_beside_an_old_node(world: World) -> None:
 
 async def test_a_new_volume_never_gets_a_name_that_a_vm_is_waiting_for(world: World) -> None:
     await world.store.write("nodes/n1/qemu-server/101.conf", "scsi0: local:500/vm-500-disk-0.raw\n")
-    with pytest.raises(GuestError, match="VM 101 names the missing volume"):
+    with pytest.raises(StorageError, match="VM 101 names the missing volume"):
         await world.create()
 
 
@@ -252,7 +252,7 @@ async def test_a_vm_that_begins_to_wait_after_the_request_is_noticed_too(world: 
     decoded = Decoder(method.parameters).decode({"node": "n1", "vmid": str(CT)}, values)
     work = await method.handler(world.context(), decoded)
     await world.store.write("nodes/n1/qemu-server/101.conf", "scsi0: local:500/vm-500-disk-0.raw\n")
-    with pytest.raises(GuestError, match="VM 101 names the missing volume"):
+    with pytest.raises(StorageError, match="VM 101 names the missing volume"):
         await work.run(Lines())
     assert world.has_nothing
 
@@ -264,7 +264,7 @@ async def test_a_tenant_creates_a_container_and_reaches_nothing_of_the_node(worl
             await world.create(**parameters)
     await world.create(features="nesting=1")
     world.rights |= {(f"/vms/{CT}", "VM.Config.Options")}
-    with pytest.raises(PermissionDenied, match="only root can set or remove 'dev0: /dev/kvm'"):
+    with pytest.raises(PermissionDenied, match="only root can set or remove 'dev0'"):
         await world.set(dev0="/dev/kvm")
     for parameters in ({"unprivileged": 0}, {"delete": "unprivileged"}, {"unprivileged": ""}):
         with pytest.raises(ParameterError) as raised:

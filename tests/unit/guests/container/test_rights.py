@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from guests_world import Lines
@@ -12,15 +13,19 @@ from tenants import MINE, Rights, Tenants
 
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.backup.restore_test.containers import isolated
-from kvorum.core.errors import PermissionDenied
+from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, Identity
+from kvorum.operations.container import restore
 from kvorum.operations.disk_move.rescan import Rescan
+from kvorum.operations.restoring import RestoreOptions
 from kvorum.operations.rights import Request, check_rights, kept_for_root
 from kvorum.operations.rights.containers import with_root_lines
 from kvorum.replication.copies.clone import cloned
+from kvorum.storage import StorageError
 
 CT, ROOT, OWN = 500, "root", "local:500/vm-500-disk-0.raw"
 PATH = f"/vms/{CT}"
@@ -263,3 +268,50 @@ async def test_another_image_needs_the_rights_for_all_that_it_changes(tmp_path: 
     for text, rights in (("", EVERYTHING), *((BARE, needed - {each}) for each in needed)):
         with pytest.raises(PermissionDenied):
             check(text, rights)
+
+
+@pytest.mark.parametrize("line", ["env: A=hunter2", "lxc.environment: A=hunter2"])
+async def test_a_refusal_quotes_no_value(world: World, line: str) -> None:
+    with pytest.raises(PermissionDenied, match="only root") as refusal:
+        check_rights(world.context(EVERYTHING), brought(Kind.CLONE, line, source=501))
+    assert "hunter2" not in str(refusal.value)
+
+
+async def test_a_rollback_takes_no_card_past_the_firewall(world: World) -> None:
+    old = f"{BARE}net0: name=eth0,bridge=vmbr0"
+    request, rights = brought(Kind.ROLLBACK, old, f"{old},firewall=1"), {(PATH, "VM.Snapshot.Rollback")}
+    assert world.allows(request, rights)
+    await world.store.write(f"firewall/{CT}.fw", "[OPTIONS]\nenable: 1\n")
+    assert world.allows(request) and not world.allows(request, rights)
+
+
+async def test_the_right_to_restore_gives_neither_a_login_nor_an_unfiltered_card(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = f"{BARE}rootfs: {OWN},size=1G\nnet0: name=eth0,bridge=vmbr0"
+    await world.store.write(f"nodes/n1/lxc/{CT}.conf", f"{old},firewall=1\n")
+    monkeypatch.setattr(
+        restore, "_source", AsyncMock(return_value=(Mock(saved=Mock(config=old, firewall="")), ""))
+    )
+    monkeypatch.setattr(restore.Creation, "work", AsyncMock(side_effect=lambda plan: plan))
+    ctx, options = world.context({(PATH, "VM.Backup"), SPACE}), RestoreOptions(CT, "a", force=True)
+    for credentials in (("secret", ""), ("", "ssh-ed25519 AAAA")):
+        with pytest.raises(PermissionDenied, match=r"VM\.Allocate"):
+            await restore.work(ctx, options, False, *credentials)
+    plan = await restore.work(ctx, options, False, "", "")
+    assert plan.firewall is None and "firewall=1" in plan.config.text("net0")
+
+
+async def test_no_operation_gives_a_container_a_volume_that_a_vm_waits_for(world: World) -> None:
+    await world.store.write("nodes/n1/qemu-server/101.conf", f"scsi0: {OWN}\n")
+    async with world.node.unfinished.operation(CT, "clone") as operation:
+        with pytest.raises(StorageError, match="VM 101 names the missing volume as scsi0"):
+            operation.record_volume(VolumeId.parse(OWN))
+        operation.record_volume(VolumeId.parse(OWN.replace("disk-0", "disk-1")))
+
+
+async def test_settings_past_their_common_limit_stay_but_do_not_grow(world: World) -> None:
+    text = BARE + "".join(f"mp{n}: local:1,mp=/{n}{'a' * 8000}\n" for n in range(10))
+    assert world.allows(changing(text, "memory: 64")) and world.allows(changing(text, "mp0: local:1,mp=/a"))
+    with pytest.raises(ParameterError, match="at most 65536"):
+        world.allows(changing(text, "mp10: local:1,mp=/a"))

@@ -55,7 +55,7 @@ from kvorum.operations.parameters import (
     words,
 )
 from kvorum.operations.restoring import ARCHIVE_NODE, RestoreOptions
-from kvorum.operations.rights import Request, check_rights, check_target
+from kvorum.operations.rights import Request, check_may_create, check_rights, check_target
 from kvorum.operations.volumes.unfinished import Unfinished
 
 _BASE = "/nodes/{node}/lxc/{vmid}"
@@ -160,6 +160,7 @@ class DestroyParameters(ContainerPath):
         ))  # fmt: skip
 async def create(ctx: Context, p: CreateParameters) -> Work:
     """Create a container from a template, or restore one from a backup."""
+    check_may_create(ctx, p.vmid, p.pool, restores=p.restore)
     storage = p.storage or _DEFAULT_STORAGE
     if re.fullmatch(r"[0-9.]+(,.*)?", size := getattr(p, ROOT) or ""):  # only the size is given
         p = p.model_copy(update={ROOT: f"{storage}:{size}"})

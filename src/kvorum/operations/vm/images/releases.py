@@ -13,7 +13,7 @@ from kvorum.core import plain_text
 from kvorum.core.limited import decode_json
 
 CHECKSUM = "[0-9a-fA-F]{128}|[0-9a-fA-F]{64}"
-_PLAIN = re.compile(rf"(?P<sum>{CHECKSUM})(?:[ \t]+\*?(?P<name>.+))?")
+_PLAIN = re.compile(rf"(?P<sum>{CHECKSUM})(?:[ \t]++\*?(?P<name>.+))?")
 _TAGGED = re.compile(rf"SHA2?-?(?:256|512) ?\((?P<name>.+)\) ?= ?(?P<sum>{CHECKSUM})")
 _LINK = re.compile(r"""href=["']?([^"'\s<>]{1,2000})""", re.IGNORECASE)
 _PRERELEASE = re.compile(r"[._-](?:alpha|beta|rc|prerelease)\d*[._-]", re.IGNORECASE)

@@ -36,7 +36,7 @@ from kvorum.operations.destroy import destroy_work
 from kvorum.operations.parameters import SkipLock, VmPath, emptied, settings_of, words
 from kvorum.operations.rate import import_rates_kib_s
 from kvorum.operations.restoring import RestoreOptions, Restoring
-from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights import Request, check_may_create, check_rights
 from kvorum.operations.vm.change import Changes
 from kvorum.operations.vm.hibernate.hibernation import Hibernator
 from kvorum.operations.vm.methods.reading import (
@@ -102,6 +102,7 @@ class DestroyParameters(VmPath):
 )
 async def create(ctx: Context, p: CreateParameters) -> Work:
     """Create a VM with the given settings, or restore one from the backup in ``archive``."""
+    check_may_create(ctx, p.vmid, p.pool, restores=bool(p.archive))
     if p.archive:
         return await _restore_work(ctx, p, p.archive)
     restore_flags = {"force": p.force, "live-restore": p.live_restore, "archive-node": p.archive_node}

@@ -32,7 +32,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import NewSize, Setting, settings_of
 from kvorum.operations.rate import rate_kib_s
-from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights import Request, check_may_create, check_rights
 from kvorum.operations.vm.images import catalogue, plan
 from kvorum.operations.vm.images.catalogue import Image
 from kvorum.operations.vm.images.launch import Launch, Launcher
@@ -208,6 +208,7 @@ async def launch(ctx: Context, p: LaunchParameters) -> Work:
     needs Datastore.AllocateTemplate on the storage.
     """
     manager, launcher = ctx.service(GuestManager), ctx.service(Launcher)
+    check_may_create(ctx, p.vmid or launcher.next_id(), p.pool)
     image, size = catalogue.find(_catalogue(ctx), p.image), plan.SIZES[p.size]
     given, disk_bytes = _given(p, image), _disk_bytes(p, size)
     is_cached = await asyncio.to_thread(launcher.downloads.cached, image) is not None

@@ -37,7 +37,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import VmPath, WithSettings, settings_of, with_settings
 from kvorum.operations.rate import import_rates_kib_s, rate_kib_s
-from kvorum.operations.rights import Request, check_rights, check_target
+from kvorum.operations.rights import Request, check_may_create, check_rights, check_target
 from kvorum.operations.same_macs import same_macs
 from kvorum.operations.vm.importing import mapping, virtio
 from kvorum.operations.vm.importing.imports import Imports, Job, Target
@@ -192,6 +192,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
 
     If an earlier import of the same VMware VM was interrupted on this node, this one continues it.
     """
+    check_may_create(ctx, p.vmid, p.pool)
     if p.manifest.lower().endswith((".ova", ".ovf")):
         return await _appliance_work(ctx, p)
     _require_source(ctx, p.manifest, "Datastore.AllocateSpace")
