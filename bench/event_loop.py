@@ -26,11 +26,13 @@ from unittest.mock import patch
 from figures import median, show
 
 from kvorum.core.guest_types import GuestType
+from kvorum.core.memo import TextMemo
 from kvorum.store.tree import MAX_FILE_BYTES
 
 sys.path[:0] = [str(Path(__file__).parents[1] / folder) for folder in ("tests/shared", "packaging")]
 
 ROUNDS = 3
+USER = "bench@pve"
 BACKGROUND_S = 0.3
 Steps = Mapping[str, Callable[[], Awaitable[object]]]
 _numbers = itertools.count(100)
@@ -52,6 +54,7 @@ def timed_callbacks() -> Iterator[list[float]]:
 
 async def longest_ms(step: Callable[[], Awaitable[object]]) -> float:
     """Returns the longest callback of a step and of the background work after it."""
+    TextMemo.clear_all()
     with timed_callbacks() as took:
         await asyncio.ensure_future(step())
         await asyncio.sleep(BACKGROUND_S)
@@ -76,7 +79,7 @@ def vm_settings(vmid: int, largest: bool) -> dict[str, str]:
         for n in range(count if largest else 1):
             settings[f"{bus}{n}"] = f"shared:{vmid}/vm-{vmid}-disk-{len(settings)}.raw,discard=on,size=1G"
     for n in range(32 if largest else 1):
-        trunks = ";".join(map(str, range(2, 450 if largest else 3)))
+        trunks = ";".join(map(str, range(2 + n, 440 + n if largest else 3)))
         settings[f"net{n}"] = f"virtio=BC:24:11:00:00:{n:02X},bridge=vmbr0,trunks={trunks}"
     return settings
 
@@ -95,7 +98,11 @@ async def guest(type: GuestType, cluster: Any, largest: bool) -> Steps:
     await cluster.store.write(
         "ha/resources.cfg", f"{cluster.sid(vmid).replace(':', ': ')}\n\tstate stopped\n"
     )
-    get, put = partial(cluster.call, "GET"), partial(cluster.call, "PUT", f"{path}/config")
+    await cluster.store.write("user.cfg", f"user:{USER}:1:0::::::\nacl:1:/:{USER}:Administrator:\n")
+    get, put = (
+        partial(cluster.call, "GET", user=USER),
+        partial(cluster.call, "PUT", f"{path}/config", user=USER),
+    )
     sent = {
         key: value for key, value in settings.items() if type is not GuestType.VM or "shared:" not in value
     }
@@ -107,7 +114,6 @@ async def guest(type: GuestType, cluster: Any, largest: bool) -> Steps:
         "resources": partial(get, "/cluster/resources"),
         "change one": lambda: put({"memory": next(_numbers)}),
         "send all": lambda: put(sent | {"memory": next(_numbers)}),
-        # No cache knows these volumes.
         "background": lambda: cluster.store.write(file, text.replace("-disk-", f"-d{next(_numbers)}-")),
     }
 

@@ -39,7 +39,7 @@ KEY_FILE = f"{FOLDER}/keys/{{name}}"
 DNS = "dns"
 API = r"[A-Za-z0-9_]{1,64}"
 DEFAULT_DELAY_S, LONGEST_DELAY_S = 30, 172_800
-_SETTING = re.compile(r"(?:export\s+)?([A-Za-z][A-Za-z0-9_]*)\s*=\s*([^\x00-\x1f]*)")
+_SETTING = re.compile(r"(?:export\s+)?([A-Za-z][A-Za-z0-9_]*)\s*=\s*+([^\x00-\x1f]*)")
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,7 +57,7 @@ def describe(id: str, script: str) -> Provider | None:
     """Returns what a script says about itself, or ``None`` if it is unusable."""
     if id in EVALUATING or id == "myapi":  # myapi is a sample for authors
         return None
-    info = re.search(r"(?m)^dns_\w+_info='([^'\n]*)([^']*)'", script)
+    info = re.search(r"(?m)^dns_\w+_info='([^'\n]*+)([^']*)'", script)
     title, text = info.groups() if info else (id, "")
     head, _, rest = text.partition("\nOptions")
     options = dict(re.findall(r"(?m)^ ([A-Za-z][A-Za-z0-9]*_\w+|[A-Z]{4,})\b *(.*)", rest))

@@ -48,7 +48,11 @@ def _placed(document: Document, group: str, pos: int, line: str) -> str:
 
 
 def _rule_line(document: Document, group: str, names: Names, given: Mapping[str, str]) -> str:
-    fields = {key: re.sub(r"\s*,\s*", ",", stripped(text)) for key, text in given.items() if stripped(text)}
+    fields = {
+        key: re.sub(r"(?:(?<!\s)\s+)?,\s*", ",", stripped(text))
+        for key, text in given.items()
+        if stripped(text)
+    }
     try:
         complete = {"type": "", "action": "", **fields}
         names.rule(rule_lines.build(complete, document.level, in_group=bool(group)))

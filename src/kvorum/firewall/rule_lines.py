@@ -70,7 +70,7 @@ def split(content: str) -> tuple[dict[str, str], str]:
     fields |= {"type": type.lower(), "action": action or plain} | ({"macro": macro} if macro else {})
     if fields["type"] != "group":
         fields["action"] = fields["action"].upper()
-    words = iter(re.sub(r"\s*,\s*", ",", rest[match.end() if match else 0 :]).split())
+    words = iter(re.sub(r"(?:(?<!\s)\s+)?,\s*", ",", rest[match.end() if match else 0 :]).split())
     for word in words:
         flag, _, value = word.partition("=")
         field = _FIELDS.get(flag.lstrip("-").lower()) if flag.startswith("-") else None

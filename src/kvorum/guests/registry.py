@@ -18,7 +18,7 @@ from kvorum.core.memo import MemoEach
 from kvorum.guests import disk_ids, firewall, windows_passwords
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
-from kvorum.guests.config.references import volume_references
+from kvorum.guests.config.references import distinct_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.vm_config import VmConfig
@@ -334,11 +334,11 @@ class Registry:
         """
         if who == "root@pam" or config.type is not GuestType.VM:
             return
-        for ref in volume_references(config):
+        for ref in distinct_references(config):
             vmid = names.owner(ref.volume)
             if vmid is None or vmid == config.vmid or self.type_of(vmid) is GuestType.VM:
                 continue
-            present = volume_references(self.config(config.vmid)) if self.exists(config.vmid) else []
+            present = distinct_references(self.config(config.vmid)) if self.exists(config.vmid) else []
             if all(each.volume != ref.volume for each in present):
                 raise PermissionDenied(
                     f"only root can give '{ref.volume}' to a VM, because it belongs to CT {vmid}"

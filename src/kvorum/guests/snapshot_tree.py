@@ -194,6 +194,8 @@ def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
 
     Unlike a user's snapshots, they never keep the guest from migrating.
     """
+    if not any(name.startswith("replica-") for name in config.document.sections):
+        return {}  # saves reading all snapshots
     return {name: each for name, each in snapshots(config).items() if is_restore_point(each)}
 
 
@@ -202,7 +204,7 @@ def is_restore_point(snapshot: Snapshot) -> bool:
     if not re.fullmatch("replica-[0-9a-f]{16}", snapshot.name):
         return False
     note = snapshot.description.strip()
-    job = re.search(r"\d+-\d+", note)
+    job = re.search(r"(?<!\d)\d+-\d+", note)
     return job is not None and note in (point_note(job[0], expires=each) for each in (False, True))
 
 

@@ -26,7 +26,7 @@ DEADLINE_S = 30.0
 LOCAL_BRIDGES = frozenset({"bridge", "OVSBridge"})
 ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 
-_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
+_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d++[ip]?\d*+o?\d*")
 _LOOPBACK, _UP, _CARRIER = 0x8, 0x1, 0x10000  # IFF_LOOPBACK, IFF_UP, IFF_LOWER_UP: netdevice(7)
 _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)

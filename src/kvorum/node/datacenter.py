@@ -191,7 +191,7 @@ def next_ids(text: str) -> tuple[int, int]:
 
 def without_password(text: str) -> str:
     """Returns the text of a datacenter.cfg without the user and the password in ``http_proxy``."""
-    return re.sub(r"(http_proxy[ \t]*:[ \t]*(?:\w+://)?).*@", r"\1", text)
+    return re.sub(r"(?m)^((?>.*?http_proxy[ \t]*:[ \t]*(?:\w+://)?)).*@", r"\1", text)
 
 
 def api_types() -> dict[str, object]:

@@ -36,7 +36,7 @@ TEMPLATES = ("url", "header", "body")
 """The options of a webhook that are templates."""
 VARIABLES = ("title", "message", "severity", "timestamp", "fields", "secrets")
 """The variables of a webhook's templates."""
-_USES_TEXT = re.compile(r"\{\{[^}]*(?<![\w.-])(?:title|message)\b")
+_USES_TEXT = re.compile(r"\{\{[^{}]*(?<![\w.-])(?:title|message)\b")
 _EXAMPLE = Notification("title", "message", "error", 0, dict.fromkeys(FIELDS, "text"))
 
 

@@ -10,7 +10,7 @@ from kvorum.container.needs import ContainerNeeds
 from kvorum.core.ids import VolumeId
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.references import VolumeReference, volume_references
+from kvorum.guests.config.references import VolumeReference, distinct_references
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.fit import Needs, Node, Offer, Run, local_disks
 from kvorum.guests.vm_config import VmConfig
@@ -51,8 +51,8 @@ class Guest:
 
     @cached_property
     def references(self) -> list[VolumeReference]:
-        """Every reference to a volume, also in pending changes and snapshots."""
-        return volume_references(self.config)
+        """The references to volumes, also in pending changes and snapshots."""
+        return distinct_references(self.config, self.restore_points)
 
     @cached_property
     def restore_points(self) -> frozenset[str]:

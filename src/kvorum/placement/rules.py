@@ -157,7 +157,7 @@ class _Case(Findings):
         references = guest.references
         if guest.local_disks:
             config = self._without_saved_states(config)
-            references = volume_references(config)
+            references = volume_references(config, snapshots=False)
         replicas = {
             disk.file: self.node.replica[key]
             for key, disk in guest.local_disks.items()

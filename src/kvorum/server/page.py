@@ -36,7 +36,7 @@ _HEADERS = {
     "Server": "kvorum",
 }
 
-_HASHED = re.compile(r"[-.][A-Za-z0-9_-]{8,}\.[a-z0-9]+$")
+_HASHED = re.compile(r"[-.][A-Za-z0-9_-]{8,255}+\.[a-z0-9]+$")
 _SEGMENT = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9_.@-]*")
 _FOREVER = "public, max-age=31536000, immutable"
 _NOT_BUILT = "The page is not built yet. The API answers at /api2/json. In the repository: make page\n"

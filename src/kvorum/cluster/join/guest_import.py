@@ -24,7 +24,7 @@ from kvorum.tasks.scheduler import FILE as JOBS
 
 _VOLUME = re.compile(
     r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|vmstate|rootfs):"
-    r"[ \t]*(?:.*,)?(?:file=|volume=)?([A-Za-z][\w.-]*):",
+    r"[ \t]*+(?:.*,)?(?:file=|volume=)?([A-Za-z][\w.-]*):",
     re.MULTILINE,
 )
 _VMID = re.compile(r"[1-9]\d{2,8}")

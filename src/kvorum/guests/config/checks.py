@@ -30,4 +30,4 @@ def problems(format: type[GuestConfig], text: str, known: Known) -> Iterator[Pro
 
 def _without_secret(cause: str) -> str:
     """Leaves out the rest of a quoted line that may hold the password for cloud-init."""
-    return re.sub(r"(?i)^'(ci\w*pas\w*).*' is not a setting", r"'\1' is not a setting", cause)
+    return re.sub(r"(?i)^'((?>ci\w*pas\w*)).*' is not a setting", r"'\1' is not a setting", cause)

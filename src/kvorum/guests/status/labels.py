@@ -9,7 +9,7 @@ from kvorum.guests.status.statistics import read_records
 from kvorum.store import Store
 
 _NAME = re.compile(r"^(?:host)?name:[ \t]*(\S+)", re.MULTILINE)
-_TAGS = re.compile(r"^tags:[ \t]*(\S.*?)\s*$", re.MULTILINE)
+_TAGS = re.compile(r"^tags:[ \t]*(\S(?:.*\S)?)", re.MULTILINE)
 
 
 def configured_labels(store: Store, node: str, vmid: int) -> tuple[str, str]:

@@ -94,6 +94,6 @@ def _checked(key: str, value: str) -> str:
         if value.startswith(PREFIX):
             raise ValueError(f"'{value}' is a custom model itself; name one of QEMU's, such as kvm64")
         return Cpu.parse(value).type
-    value = re.sub(r"\s*;\s*", ";", value)
+    value = ";".join(flag.strip() for flag in value.split(";"))
     Cpu.parse(f"{_DEFAULT_MODEL},{key}={value}")
     return value

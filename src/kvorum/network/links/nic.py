@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kvorum.core import property_string
+from kvorum.core.memo import TextMemo
 
 NIC_MODELS = {
     "virtio": "virtio-net-pci",
@@ -102,18 +103,7 @@ class Nic:
     @property
     def trunks(self) -> tuple[tuple[int, int], ...]:
         """The guest's tagged VLANs, as inclusive ranges of ids. An invalid range raises ``ValueError``."""
-        ranges = []
-        for word in (part for part in self.options.get("trunks", "").split(";") if part):
-            first, dash, last = word.partition("-")
-            numbers = [
-                int(bound) if bound.isdigit() else 0 for bound in ((first, last) if dash else (first, first))
-            ]
-            if not all(1 <= number <= 4094 for number in numbers) or numbers[0] > numbers[1]:
-                raise ValueError(
-                    f"trunks: '{word}' is not a VLAN or a range of VLANs; write for example 2;10-20"
-                )
-            ranges.append((numbers[0], numbers[1]))
-        return tuple(ranges)
+        return _TRUNKS.of(self.options.get("trunks", ""))
 
     @property
     def rate_bytes_s(self) -> int:
@@ -131,3 +121,17 @@ class Nic:
     def with_mac(self, mac: str) -> Nic:
         """Returns a copy of the card with this MAC address."""
         return Nic(self.model, mac, self.bridge, self.options)
+
+
+def _parse_trunks(text: str) -> tuple[tuple[int, int], ...]:
+    ranges = []
+    for word in filter(None, text.split(";")):
+        first, dash, last = word.partition("-")
+        last = last if dash else first
+        if not (first.isdigit() and last.isdigit() and 1 <= int(first) <= int(last) <= 4094):
+            raise ValueError(f"trunks: '{word}' is not a VLAN or a range of VLANs; write for example 2;10-20")
+        ranges.append((int(first), int(last)))
+    return tuple(ranges)
+
+
+_TRUNKS = TextMemo(_parse_trunks)

@@ -27,7 +27,7 @@ MIN_RATE_BYTES_S, MAX_RATE_BYTES_S = 1000, 4_294_000_000
 
 Kvorum sets a limit with a netlink request. Rates outside this range overflow that request's 32-bit fields.
 """
-_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
+_GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d.*")
 
 
 @dataclass(frozen=True, slots=True)

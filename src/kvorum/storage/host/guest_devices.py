@@ -19,7 +19,7 @@ ROOT = Path("/")
 BACKEND = "kvorum"
 """The start of the backend of an NBD device that has a container's volume, or a copy of one."""
 _DRIVE = re.compile(
-    r"^(?:ide|sata|scsi|virtio|unused)\d+:[ \t]*(?:[^\n]*?,)??(?:(?:file|volume)=)?"
+    r"^(?:ide|sata|scsi|virtio|unused)\d+:[ \t]*+(?:[^\n]*?,)??(?:(?:file|volume)=)?"
     r"(?:(?P<path>/dev/[^\s,]+)|[\w.-]+:\d+\.\d+\.\d+\.(?P<lun>scsi-[^\s,/]+))",
     re.MULTILINE,
 )

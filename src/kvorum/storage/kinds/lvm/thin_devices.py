@@ -57,7 +57,7 @@ def allocated_ranges(device: Path, record: Path) -> list[tuple[int, int]]:
 
 def parse_ranges(output: str, block_bytes: int, size_bytes: int) -> list[tuple[int, int]]:
     """Returns the ranges in thin_delta's output. Anything unexpected raises, since it could hide data."""
-    body = re.search(r"<diff [^>]*>(.*)</diff>", output, re.DOTALL)
+    body = re.match(r"(?>.*?<diff )[^>]*>(.*)</diff>", output, re.DOTALL)
     runs = _RUN.findall(output)
     if body is None or body[1].count("<") != len(runs):
         raise StorageError(f"the output of thin_delta can't be read: {output[:100]!r}")

@@ -26,7 +26,7 @@ MOUNT_SETTINGS = (
     VOLUME_CHAIN,
 )  # fmt: skip
 
-_SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*(%\w+)?\]?")
+_SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f]*:[0-9A-Fa-f:.]*(%\w+)?\]?")
 
 
 def server_error(entry: StorageEntry) -> InvalidSetting | None:

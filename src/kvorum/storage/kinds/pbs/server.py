@@ -40,7 +40,7 @@ _ERROR_BYTES = 64 << 10
 _HEADER_SAFE = "!#$&'()*+-./:<=>?@[]^_`{|}~"
 _FULL = re.compile(r"no space left|ENOSPC|quota exceeded|EDQUOT", re.IGNORECASE)
 _DENIED = re.compile(r"permission check failed|missing (?:permissions? ')?Datastore\.", re.IGNORECASE)
-_LOCKED = re.compile(r"unable to acquire .*lock|already in use", re.IGNORECASE)
+_LOCKED = re.compile(r"unable to acquire .{0,300}lock|already in use", re.IGNORECASE)
 
 
 class Refused(StorageError):

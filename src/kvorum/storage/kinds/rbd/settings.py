@@ -19,7 +19,7 @@ CLUSTER_CONF = "ceph.conf"
 """The file in /etc/pve that names the monitors for a storage without ``monhost``."""
 _NAME = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 _MONITOR = re.compile(r"(?:v[12]:)?(?:\w[\w.-]*|\[[0-9A-Fa-f:.]+\])(?::(?P<port>\d{1,5})(?:/0)?)?", re.ASCII)
-_VECTOR = re.compile(r"\[(v[12]:\S+?,v[12]:\S+)\]|\[(v[12]:\S+)\]")
+_VECTOR = re.compile(r"\[(v[12]:[^\s,]{1,300}+,v[12]:\S{1,1000})\]|\[(v[12]:\S{1,1000})\]")
 _OWN = frozenset({"key", "keyfile", "keyring", "admin_socket", "log_file"})
 """The options that Kvorum sets itself, because a guest's QEMU can open none of the host's files."""
 _KEY_BYTES, _AES = 28, 1

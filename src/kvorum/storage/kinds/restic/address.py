@@ -31,7 +31,7 @@ def address_error(address: str) -> InvalidSetting | None:
     """
     if any(re.fullmatch(form, address) for form in _FORMS):
         return None
-    if re.search(r"://.*@", address):
+    if "@" in address.partition("://")[2]:
         cause = "the address has a login, which belongs in 'username' and 'server-password'"
     else:
         cause = f"'{address}' is not the address of a repository" if address else "it is missing"
