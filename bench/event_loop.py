@@ -1,7 +1,8 @@
 """Measures how long one request holds the event loop: ``python bench/event_loop.py [CASE…]``.
 
 Each figure is the processor time of the longest callback in milliseconds, as the median of three rounds. It
-includes the background work that the request causes. The cluster is the tests' three nodes in one process.
+includes the background work that the request causes, and the longest wait for a thread that holds the
+interpreter. The cluster is the tests' three nodes in one process.
 The baseline is the same request for an object of the usual size.
 
 A case is a function in ``CASES``. It sets up the largest or the usual object, and returns its steps by name.
@@ -23,8 +24,10 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+import firewall_files
 from figures import median, show
 
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import TextMemo
 from kvorum.store.tree import MAX_FILE_BYTES
@@ -52,12 +55,21 @@ def timed_callbacks() -> Iterator[list[float]]:
         yield took
 
 
+async def note_waits(took: list[float]) -> None:
+    """Add the processor time that other threads take between two turns of the event loop."""
+    while True:
+        began = time.process_time() - time.thread_time()
+        await asyncio.sleep(0.002)
+        took.append((time.process_time() - time.thread_time() - began) * 1000)
+
+
 async def longest_ms(step: Callable[[], Awaitable[object]]) -> float:
     """Returns the longest callback of a step and of the background work after it."""
     TextMemo.clear_all()
     with timed_callbacks() as took:
-        await asyncio.ensure_future(step())
-        await asyncio.sleep(BACKGROUND_S)
+        async with cancelled_on_exit(asyncio.create_task(note_waits(took))):
+            await asyncio.ensure_future(step())
+            await asyncio.sleep(BACKGROUND_S)
     return max(took)
 
 
@@ -121,6 +133,8 @@ async def guest(type: GuestType, cluster: Any, largest: bool) -> Steps:
 CASES: dict[str, Callable[[Any, bool], Awaitable[Steps]]] = {
     "container": partial(guest, GuestType.CONTAINER),
     "vm": partial(guest, GuestType.VM),
+    "blocklist": firewall_files.blocklist,
+    "firewall-rules": firewall_files.guest_rules,
 }
 
 

@@ -190,6 +190,8 @@ class ErrorCode(Enum):
     FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
+    FIREWALL_TOO_MANY_RULES = "The guest would have more rules than it may.", "count", "limit"
+    FIREWALL_BLOCKS_DHCP = "Warning: the guest's firewall blocks DHCP.", "cards"
     FIREWALL_FILE_BROKEN = "Warning: the file has an error, so its last good rules stay.", "file", "line"
     FIREWALL_FILE_STRICT = "Warning: the file has an error, and may have no last good rules.", "file", "line"
 

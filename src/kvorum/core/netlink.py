@@ -9,13 +9,16 @@ keeps the copy of thousands of connections within a migration's pause.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import errno
 import os
 import socket
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+
+from kvorum.core import clock
 
 ROUTE, NETFILTER, DEVICE_EVENTS, GENERIC = 0, 12, 15, 16
 ACK, EXCLUSIVE, DUMP, CREATE = 0x4, 0x200, 0x300, 0x400
@@ -40,6 +43,20 @@ def connect(protocol: int, groups: int = 0) -> socket.socket:
         link.bind((0, groups))
         on_error.pop_all()
     return link
+
+
+async def events(protocol: int, groups: int) -> AsyncIterator[None]:
+    """Yields for each event of the multicast ``groups``, without blocking."""
+    with connect(protocol, groups) as link:
+        link.setblocking(False)
+        while True:
+            try:
+                await asyncio.get_running_loop().sock_recv(link, 1)
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:  # more events than the socket holds
+                    raise
+            yield
+            await clock.pass_turn()  # ``sock_recv`` does not wait during a flood
 
 
 def ask(link: socket.socket, type: int, payload: bytes, flags: int = ACK) -> Iterator[bytes]:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
+
+from msgspec.structs import replace
 
 from kvorum.firewall.model import (
     BLACKLIST,
@@ -13,6 +15,7 @@ from kvorum.firewall.model import (
     IP_FILTER,
     LOCAL_NETWORK,
     MANAGEMENT,
+    MAX_LOADED_RULES,
     TCP,
     UDP,
     Action,
@@ -132,10 +135,11 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
 def card_chains(
     cluster: ClusterFirewall, host: HostFirewall, guest: GuestFirewall, card: Card
 ) -> dict[Direction, Chain]:
-    """Returns the chains of a guest's card, or none if the guest's firewall is off."""
+    """Returns the chains of a guest's card, or none if the guest's firewall is off. See ``check_count``."""
     options = guest.options
     if not options.enable:
         return {}
+    check_count(guest.rule_count(cluster))
     sets = {name: Among(ipset.spans, f"{card.vmid}/{name}") for name, ipset in guest.ipsets.items()}
     allows_invalid = host.options.nf_conntrack_allow_invalid
     chains = {}
@@ -156,6 +160,12 @@ def card_chains(
             card.mac,
         )
     return chains
+
+
+def check_count(rules: int) -> None:
+    """Raise ``ValueError`` if a guest's cards have too many rules to be loaded."""
+    if rules > MAX_LOADED_RULES:
+        raise ValueError(f"its cards have {rules} rules in all, and a node loads at most {MAX_LOADED_RULES}")
 
 
 def _accept(why: Why, **conditions: object) -> Step:
@@ -250,7 +260,7 @@ def _sparing(step: Step, managers: Among) -> Iterator[Step]:
 
 def _permitted(ipset: IpSet | None) -> tuple[Span, ...]:
     """Returns the addresses of an IP set that permits something. An unreadable exclusion may mean any."""
-    if ipset is None or any(member.nomatch and member.value is None for member in ipset.members):
+    if ipset is None or True in ipset.gaps:
         return ()
     return ipset.spans
 

@@ -15,10 +15,11 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.firewall import edits, stored, trial
 from kvorum.firewall.document import Level, Part
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import OWN_FILE
 from kvorum.firewall.loader import Loader
 from kvorum.firewall.lockout import Judge
-from kvorum.firewall.model import Name, Scope
+from kvorum.firewall.model import MAX_GUEST_RULES, GuestFirewall, Name, Scope
 from kvorum.firewall.stored import Reader, Target
 from kvorum.interface import Context
 from kvorum.store import Store, Write
@@ -33,23 +34,47 @@ class Guard(enum.StrEnum):
 
 
 async def change(ctx: Context, target: Target, make: Callable[[Edit], None], guard: Guard | None) -> None:
-    """Commit what ``make`` does to a file and its dependents. Adds a warning if the file has errors."""
+    """Commit what ``make`` does to a file and its dependents. Adds a warning if the file has errors.
+
+    ``make`` runs in a thread.
+    """
     judge = await Judge.of(ctx, target) if guard is Guard.CHECK else None
+    config = ctx.store.guests().get(target.owner)
 
     def guarded(edit: Edit) -> None:
-        if target.level is Level.GUEST:  # the rules of a guest that is being destroyed must not return
-            path = ctx.store.guests().get(target.owner)
-            if path is None or not edit.exists(path):
-                raise Conflict(f"guest {target.owner} was removed or has moved; try again")
+        # The rules of a guest that is being destroyed must not return.
+        if target.level is Level.GUEST and (config is None or not edit.exists(config)):
+            raise Conflict(f"guest {target.owner} was removed or has moved; try again")
         make(edit)
+        if target.level is Level.GUEST:
+            _refuse_too_many(edit, target)
         if judge is not None:
-            judge.check(stored.reader(ctx.store), edit.text)
+            judge.check(_before(edit), edit.text)
         elif guard is Guard.UNDO:
             _put_on_trial(edit, ctx.identity.name)
 
-    await edit_files(ctx.store, guarded, who=ctx.identity.name)
-    if fatal := [each for each in target.resolved(stored.reader(ctx.store)).problems if each.fatal]:
+    await edit_files(ctx.store, guarded, who=ctx.identity.name, run=in_worker)
+    file = await in_worker(lambda: target.resolved(stored.reader(ctx.store)))
+    if fatal := [each for each in file.problems if each.fatal]:
         ctx.warnings.append(await _warning_of_error(ctx, target, fatal[0].line, f"{target.path} {fatal[0]}"))
+
+
+def _before(edit: Edit) -> Reader:
+    return lambda path: file.text if (file := edit.original(path)) else ""
+
+
+def _refuse_too_many(edit: Edit, target: Target) -> None:
+    """Raise ``Conflict`` if a guest's rules grow past the limit. An older, longer list may stay."""
+
+    def count(read: Reader) -> int:
+        file = target.resolved(read)
+        return file.rule_count(stored.cluster(read)) if isinstance(file, GuestFirewall) else 0
+
+    if (rules := count(edit.text)) > MAX_GUEST_RULES and rules > count(_before(edit)):
+        raise Conflict(
+            f"guest {target.owner} would have {rules} enabled rules with those of its security groups, and "
+            f"may have {MAX_GUEST_RULES}; put addresses into an IP set, or remove rules"
+        ).because(ErrorCode.FIREWALL_TOO_MANY_RULES, count=rules, limit=MAX_GUEST_RULES)
 
 
 async def _warning_of_error(ctx: Context, target: Target, line: int, error: str) -> CodedWarning:
@@ -72,9 +97,9 @@ async def _warning_of_error(ctx: Context, target: Target, line: int, error: str)
 def refuse_enabling_errors(edit: Edit, target: Target) -> None:
     """Raise ``Conflict`` if an edit switches nodes' rules on that have an error. No good ones would count."""
     was_armed = target.level is Level.HOST or stored.is_armed(edit.store)
-    if was_armed and target.resolved(stored.reader(edit.store)).options.enable:
+    if was_armed and target.resolved(_before(edit)).options.enable:
         return
-    for file in target.with_dependents(edit.store):
+    for file in (target, *target.dependents):
         if file.level is Level.GUEST or not (resolved := file.resolved(edit.text)).options.enable:
             continue
         if problem := next((each for each in resolved.problems if each.fatal), None):
@@ -89,7 +114,7 @@ def broken_by(edit: Edit, target: Target, name: str) -> Iterator[tuple[str, str]
     def causes(file: Target, read: Reader) -> Counter[str]:
         return Counter(each.cause for each in file.resolved(read).problems if each.fatal)
 
-    before = stored.reader(edit.store)
+    before = _before(edit)
     for file in _mentioning(edit, target, name):
         if new := causes(file, edit.text) - causes(file, before):
             yield file.path, next(iter(new))
@@ -107,17 +132,17 @@ def follow_rename(edit: Edit, target: Target, part: Part, old: str, new: str) ->
     """Give an alias, an IP set or a group its new name wherever it is used."""
     name = Name(old.lower(), Scope.GUEST if target.level is Level.GUEST else Scope.CLUSTER)
     for file in _mentioning(edit, target, old) if old.lower() != new.lower() else ():
-        names = file.names(stored.reader(edit.store))
+        names = file.names(_before(edit))
         edit.update(file.path, edits.follow_rename(file.document(edit.text), part, name, new, names))
 
 
 def _mentioning(edit: Edit, target: Target, name: str) -> list[Target]:
     read = stored.reader(edit.store)
-    return [file for file in target.with_dependents(edit.store) if name.lower() in read(file.path).lower()]
+    return [file for file in (target, *target.dependents) if name.lower() in read(file.path).lower()]
 
 
 def _put_on_trial(edit: Edit, user: str) -> None:
-    read = stored.reader(edit.store)
+    read = _before(edit)
     changes = {
         each.path: trial.Texts(plain_text.encode(read(each.path)), each.data)
         for each in edit.operations
@@ -147,4 +172,4 @@ async def end_trial(store: Store, ended: trial.Trial, *, keep: bool, who: str) -
                     edit.delete(path)
         return True
 
-    return await edit_files(store, end, who=who)
+    return await edit_files(store, end, who=who, run=in_worker)

@@ -8,6 +8,7 @@ from kvorum.core.entry_checks import Known
 from kvorum.core.sections import Problem
 from kvorum.firewall import trial
 from kvorum.firewall.document import Level
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE
 from kvorum.firewall.stored import CONSENT_FILE, Target
 from kvorum.store.cluster_files import ClusterFile
@@ -19,7 +20,7 @@ def _declared(template: str, level: Level) -> ClusterFile:
     def check(text: str, known: Known) -> Iterable[Problem]:
         return target.resolved(lambda path: text if path == target.path else known.text(path)).problems
 
-    return ClusterFile(template, check=check, report=None if level is Level.GUEST else str)
+    return ClusterFile(template, check=check, run=in_worker, report=None if level is Level.GUEST else str)
 
 
 FILES = (

@@ -1,6 +1,6 @@
 """Splits a firewall file into sections and entries, and changes single lines of it. No I/O.
 
-    document = Document(text)
+    document = document_of(text, Level.CLUSTER)
     for entry in document.entries(Part.ALIASES): ...
     text = document.appended(Part.ALIASES, "", "office 192.0.2.0/24")
 
@@ -13,13 +13,14 @@ import enum
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import stripped
 from kvorum.core.sections import Problem
 from kvorum.firewall import values
+from kvorum.firewall.large_files import Remembered
+from kvorum.firewall.model import Record
 
 
 class Part(enum.StrEnum):
@@ -50,8 +51,7 @@ _RULE = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Record, frozen=True):
     """A line that is neither empty nor only a comment."""
 
     line: int
@@ -79,15 +79,18 @@ class Document:
     def __init__(self, text: str, level: Level) -> None:
         self.level = level
         self._bom, rest = plain_text.split_bom(text)
-        self._lines = plain_text.lines(plain_text.with_newlines(rest))
+        self._lines = tuple(plain_text.lines(plain_text.with_newlines(rest)))
         self._headers = defaultdict[tuple[Part, str], list[Entry]](list)
         self._entries = defaultdict[tuple[Part, str], list[Entry]](list)
         self.problems: list[Problem] = []
         """The headers that can't be read, and the lines that belong to no section."""
         section: tuple[Part, str] | None = None
         for number, line in enumerate(self._lines, 1):
-            content, _, comment = map(stripped, line.partition("#"))
-            if content.startswith("["):
+            content, _, comment = line.partition("#")
+            content, comment = stripped(content), comment and stripped(comment)
+            if section and content[:1].isdigit():  # neither a rule nor an option; most lines of a large file
+                self._entries[section].append(Entry(number, content, comment))
+            elif content.startswith("["):
                 section = self._header(Entry(number, content, comment))
             elif content:
                 self._entry(section, Entry(number, content, comment))
@@ -133,13 +136,13 @@ class Document:
             number -= 1
         return self.changed({number: [line, self.written(Entry(number, ""))]})
 
-    def appended(self, part: Part, name: str, line: str) -> str:
-        """Returns the text with a line at the end of a section. A missing section is created."""
+    def appended(self, part: Part, name: str, *lines: str) -> str:
+        """Returns the text with lines at the end of a section. A missing section is created."""
         own = [each for each in self.entries(part, name) if not each.is_stray]
         last = max((*own, *self.headers(part, name)), key=lambda each: each.line, default=None)
         if last is None:
-            return self.with_section(f"[{part}]", "", line)
-        return self.changed({last.line: [self.written(last), line]})
+            return self.with_section(f"[{part}]", "", *lines)
+        return self.changed({last.line: [self.written(last), *lines]})
 
     def with_section(self, *lines: str) -> str:
         """Returns the text with a new section at its end."""
@@ -174,3 +177,6 @@ class Document:
         elif not self.problems:  # below a wrong header, that header is the cause
             cause = "the line is in no section; write a header such as [RULES] above it"
             self.problems.append(Problem(entry.line, cause, fatal=True))
+
+
+document_of = Remembered(Document)

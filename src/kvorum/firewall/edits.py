@@ -13,7 +13,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.plain_text import key_and_value, stripped, visible
 from kvorum.firewall import options, rows, rule_lines, values
-from kvorum.firewall.document import NOUNS, Document, Entry, Level, Part, missing, with_comment
+from kvorum.firewall.document import NOUNS, Document, Entry, Level, Part, document_of, missing, with_comment
 from kvorum.firewall.model import Name, Scope, Span
 from kvorum.firewall.parse import member_fields
 from kvorum.firewall.resolve import Names
@@ -48,11 +48,7 @@ def _placed(document: Document, group: str, pos: int, line: str) -> str:
 
 
 def _rule_line(document: Document, group: str, names: Names, given: Mapping[str, str]) -> str:
-    fields = {
-        key: re.sub(r"(?:(?<!\s)\s+)?,\s*", ",", stripped(text))
-        for key, text in given.items()
-        if stripped(text)
-    }
+    fields = {key: rule_lines.tight(stripped(text)) for key, text in given.items() if stripped(text)}
     try:
         complete = {"type": "", "action": "", **fields}
         names.rule(rule_lines.build(complete, document.level, in_group=bool(group)))
@@ -126,9 +122,8 @@ def set_options(
         elif key in changes or key in delete:
             lines[entry.line] = []
     text = document.changed(lines)
-    for key, value in waiting.items():
-        text = Document(text, document.level).appended(Part.OPTIONS, "", f"{key}: {value}")
-    return text
+    added = [f"{key}: {value}" for key, value in waiting.items()]
+    return document_of(text, document.level).appended(Part.OPTIONS, "", *added) if added else text
 
 
 def _aliases(document: Document, name: str) -> list[Entry]:
@@ -171,7 +166,11 @@ def _members(document: Document, name: str, cidr: str) -> list[Entry]:
             return text
 
     wanted = meaning(cidr)
-    return [each for each in document.section(Part.IPSET, name) if meaning(member_fields(each)[0]) == wanted]
+    return [
+        each
+        for each in document.section(Part.IPSET, name)
+        if meaning(member_fields(each.content)[0]) == wanted
+    ]
 
 
 def member_lines(document: Document, name: str, cidr: str, digest: str | None = None) -> Sequence[Entry]:

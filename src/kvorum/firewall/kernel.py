@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import json
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -79,10 +78,14 @@ class Kernel:
             if self._saved.exists() and nft.NODE_TABLE not in self.handles():
                 _nft("--file", str(self._saved))
 
+    def check(self, script: str) -> None:
+        """Raise the error with which ``load`` would fail. This changes nothing."""
+        _nft("--check", "--file", "-", script=script)
+
     def filters_bridges(self) -> bool:
         """Returns whether the kernel can track the connections on a bridge."""
         try:
-            _nft("--check", "--file", "-", script=nft.PROBE)
+            self.check(nft.PROBE)
         except KvorumError:
             return False
         return True
@@ -90,12 +93,10 @@ class Kernel:
     def counters(self, table: str, chain: str) -> dict[str, tuple[int, int]]:
         """Returns the packets and bytes that a chain's rules have decided, by the rules' comments."""
         packets, octets = Counter[str](), Counter[str]()
-        for entry in json.loads(_nft("--json", "list", "chain", *table.split(), chain))["nftables"]:
-            rule = entry.get("rule", {})
-            for expression in rule.get("expr", ()):
-                if (counter := expression.get("counter")) and "comment" in rule:
-                    packets[rule["comment"]] += counter["packets"]
-                    octets[rule["comment"]] += counter["bytes"]
+        with _errors():
+            for comment, counted_packets, counted_octets in netfilter.counters(table, chain):
+                packets[comment] += counted_packets
+                octets[comment] += counted_octets
         return {comment: (packets[comment], octets[comment]) for comment in packets}
 
     def set(self, name: str, value: int) -> None:

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from kvorum.core.memo import MemoEach
 from kvorum.firewall import options
-from kvorum.firewall.document import Document, Level
+from kvorum.firewall.document import Level, document_of
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, GuestFirewall, HostFirewall, Span
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
@@ -118,7 +118,7 @@ class Chooser:
 
 def _says_off(file: ClusterFirewall | HostFirewall | GuestFirewall, text: str) -> bool:
     """Returns whether a line switches the file off. A lost line does that too, but only by default."""
-    return not file.options.enable and "enable" in options.read(Document(text, _LEVELS[type(file)]))[0]
+    return not file.options.enable and "enable" in options.read(document_of(text, _LEVELS[type(file)]))[0]
 
 
 def _is_good(file: ClusterFirewall | HostFirewall | GuestFirewall) -> bool:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
+from functools import partial
 
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.firewall import dhcp
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import OWN_FILE, Files
 from kvorum.firewall.loader import Loader, State
 from kvorum.firewall.model import CLUSTER_FILE, BrokenRule
+from kvorum.guests.registry import Registry
 
 
 async def find(loader: Loader, node: str) -> list[Problem]:
@@ -24,6 +28,7 @@ async def find(loader: Loader, node: str) -> list[Problem]:
         )
         for vmid in loader.unfiltered_guests()
     ]
+    problems += (_refused(vmid, node, *each) for vmid, each in loader.refused_guests().items())
     if loader.state is State.STOPPED:
         message = f"The firewall is stopped on node {node}, so the node and its guests are not filtered."
         remedy = f"Run 'pve-firewall start' on {node}."
@@ -41,6 +46,39 @@ async def find(loader: Loader, node: str) -> list[Problem]:
         )
     if loader.files is not None and loader.state is not State.STOPPED:
         problems += _of_files(loader.files, node)
+    return problems
+
+
+def _refused(vmid: int, node: str, cause: str, is_blocked: bool) -> Problem:
+    where, remedy = Object.guest(vmid), "Change or remove some of the guest's rules."
+    values: dict[str, str | int] = {"vmid": vmid, "node": node, "cause": cause}
+    if is_blocked:
+        message = f"Guest {vmid} has no network, because node {node} can't load its firewall rules: {cause}"
+        return Problem("firewall-guest-blocked", Severity.ERROR, where, message, remedy, values)
+    message = (
+        f"Guest {vmid} keeps its earlier firewall rules, because node {node} can't load the newest: {cause}"
+    )
+    return Problem("firewall-guest-outdated", Severity.ERROR, where, message, remedy, values)
+
+
+async def find_blocked_dhcp(loader: Loader, registry: Registry) -> list[Problem]:
+    """Returns this node's guests that can't get their addresses."""
+    if (files := loader.files) is None or loader.state is State.STOPPED:
+        return []
+    vmids = files.filtered_guests.intersection(registry.vmids())
+    problems, node = [], registry.store.node
+    for vmid in sorted(vmid for vmid in vmids if not files.guests[vmid].options.dhcp):
+        if not registry.exists(vmid):
+            continue
+        config = registry.config(vmid)
+        blocked = dhcp.blocked_cards(files.cluster, files.guests[vmid], config)
+        if cards := await in_worker(partial(", ".join, blocked)):
+            message = f"Guest {vmid} gets no address on {cards}, because its firewall blocks DHCP."
+            remedy = f"Run 'pvesh set /nodes/{node}/{config.type.api}/{vmid}/firewall/options --dhcp 1'."
+            values: dict[str, str | int] = {"vmid": vmid, "cards": cards}
+            problems.append(
+                Problem("firewall-dhcp", Severity.WARNING, Object.guest(vmid), message, remedy, values)
+            )
     return problems
 
 

@@ -25,17 +25,18 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
-from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, running
-from kvorum.firewall import connections, needs, nft, stored
+from kvorum.firewall import connections, needs, netfilter, nft, stored, trial
 from kvorum.firewall.chains import Needs
 from kvorum.firewall.kernel import Kernel
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Files, Texts
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, LOCAL_NETWORK, HostOptions, Span
 from kvorum.firewall.packet_log import PacketLog
 from kvorum.firewall.parse import parse_cluster
 from kvorum.firewall.plan import Compiler, Plan, running_ports
+from kvorum.firewall.tables import Tables
 from kvorum.guests.config import GuestConfig
 from kvorum.interface import Peers
 from kvorum.network.links.filter import UNFILTERED, Filtering, Port
@@ -46,8 +47,8 @@ log = logging.getLogger(__name__)
 CHECK = "firewall-rules"
 KEY = "firewall-addresses"
 CONNECTIONS = "/kvorum/nodes/{node}/firewall/connections"
-LOOK_S = 2.0
-"""How often a node with a firewall looks for new addresses, and for tables that somebody has removed."""
+LOOK_S, SOON_S = needs.RESOLVE_EVERY_S, 2.0
+"""How often the loader looks at what has no event, such as host names: usually, and in trouble."""
 KEEP_PORT_S = 60.0
 """How long an admitted card keeps its rules without having an interface."""
 HAND_OVER_S = 3.0
@@ -93,31 +94,34 @@ class Loader:
         running_guests: Callable[[], Iterable[GuestConfig]],
         on_change: Callable[[], None],
     ) -> None:
-        """``on_change`` is called when this node may have other problems than before."""
+        """``on_change`` is called when this node may have other problems or another ``filtering``."""
         self._store, self._kernel, self._peers = store, kernel, peers
         self._running_guests, self._on_change = running_guests, on_change
         self._memory_path = paths.state / "firewall" / "last-good"
         self._surveyor = needs.Surveyor(store, paths.corosync)
         self._chooser, self._compiler = Chooser(), Compiler()
-        self._is_enabled: Memo[str, bool] = Memo(stored.enables)
+        self._tables = Tables(kernel or Kernel(paths))
         self._lock = asyncio.Lock()
         files = store.on_files("firewall", HOST_FILE.format(node=store.node), *needs.FILES)
-        self._reconciler = Reconciler("firewall", self._follow, on=[files, store.on_published(KEY)])
+        on = [files, store.on_published(KEY), store.watch_membership]
+        self._reconciler = Reconciler("firewall", self._follow, on=on)
         self._ports: dict[str, tuple[Port, float]] = {}
         """The cards with ``firewall=1``, and when each was admitted."""
         self._good: Texts | None = None
         self._inputs: object = None
-        self._loaded: dict[str, nft.Table] | None = None
-        """What the kernel has, or None if that is unknown."""
-        self._loaded_plan = Plan()
-        self._handles: dict[str, int] = {}
+        self._is_clean = False
+        """Whether this daemon has removed the tables of a firewall that is off."""
         self._filters_bridges: bool | None = None
         self._saved: tuple[_Memory, Plan] | None = None
         self._settings: dict[str, int] = {}
         self._addresses: tuple[str, ...] = ()
         self._challenges = 0
-        self._logging: asyncio.Task[None] | None = None
+        self._is_running = self._was_on_trial = False
         self.packets = PacketLog(paths.log.with_name("pve-firewall.log"))
+        self._logging = Reconciler("firewall's log", self.packets.receive)
+        events = [netfilter.changes, needs.address_changes]
+        self._watching = Reconciler("firewall's events", self._wake, on=events, pause_s=1.0)
+        self._tasks: dict[Reconciler, asyncio.Task[None]] = {}
         self.state = State.OFF
         self.error = ""
         self.version = 0
@@ -138,10 +142,12 @@ class Loader:
             self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall} | self._ports
         await asyncio.to_thread(self._recall)
         try:
+            self._is_running = True
             async with running(self._reconciler):
                 yield
         finally:
-            await self._set_logging(False)
+            self._is_running = False
+            await self._set_tasks()
 
     # For guests
 
@@ -158,17 +164,24 @@ class Loader:
                 await self.sync()
             return
         self._ports[port.name] = (port, time.monotonic())
-        await self.sync()
+        await asyncio.shield(self._sync(starting=port))
+
+    def _check_loaded(self, port: Port) -> None:
         part = self.plan.cards.get(port.name)
         if part is None or self.state in (State.STOPPED, State.UNAVAILABLE):
             return
         self.filtering().check(port.vmid, port.key, port.nic, is_behind_nat=port.is_behind_nat)
-        if self._loaded_plan.cards.get(port.name) != part:
+        if refusal := self._tables.refused.get(port.vmid):
+            raise GuestError(
+                f"{port.key}: the firewall rules of guest {port.vmid} can't be loaded: {refusal.cause}; "
+                "change or remove some of them"
+            )
+        if self._tables.cards.get(port.name) is not part or nft.GUEST_TABLE not in self._tables.loaded:
             raise GuestError(f"{port.key}: its firewall rules can't be loaded: {self.error}; {UNFILTERED}")
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
         """See ``CardFilter.hand_over``."""
-        if not any(port.name in self._loaded_plan.cards for port in self.ports(vmid)):
+        if not any(port.name in self._tables.cards for port in self.ports(vmid)):
             return
         try:
             async with asyncio.timeout(HAND_OVER_S):
@@ -191,7 +204,7 @@ class Loader:
             found = msgspec.msgpack.decode(
                 base64.urlsafe_b64decode(packed), type=list[connections.Connection]
             )
-            return await asyncio.to_thread(connections.insert, found) if self._loaded_plan.cards else 0
+            return await asyncio.to_thread(connections.insert, found) if self._tables.cards else 0
         except (ValueError, OSError, msgspec.MsgspecError) as error:
             raise KvorumError(f"node '{self._store.node}' can't take the connections: {error}") from error
 
@@ -217,7 +230,7 @@ class Loader:
         return await self._surveyor.survey(self._announced())
 
     def local_network(self, found: needs.Surroundings) -> Span | None:
-        """Returns the value of the alias ``local_network``."""
+        """Returns the value of the alias ``local_network``. This may parse cluster.fw."""
         cluster = self.files.cluster if self.files else parse_cluster(Edit(self._store).text(CLUSTER_FILE))
         alias = cluster.aliases.get(LOCAL_NETWORK)
         return alias.span if alias and alias.line else found.local_network
@@ -232,62 +245,89 @@ class Loader:
         names = self.plan.cards.keys() & self._interfaces() if self._filters_bridges is False else set()
         return sorted({port.vmid for name, (port, _) in self._ports.items() if name in names})
 
+    def refused_guests(self) -> dict[int, tuple[str, bool]]:
+        """Returns the running guests whose rules can't be loaded: why, and whether a card is blocked."""
+        tables = self._tables
+        interfaces = self._interfaces() if tables.refused else set()
+        return {
+            vmid: (refusal.cause, not names <= tables.cards.keys())
+            for vmid, refusal in sorted(tables.refused.items())
+            if (names := refusal.parts.keys() & interfaces)
+        }
+
     def enforces(self, port: Port | None) -> bool:
         """Returns whether the newest rules for a card, or for the node, are or would be in force."""
         can_filter = port is None or not (port.is_behind_nat or self._filters_bridges is False)
-        return self.state is State.RUNNING and can_filter
+        is_refused = port is not None and port.vmid in self._tables.refused
+        return self.state is State.RUNNING and can_filter and not is_refused
 
     async def counters(self, port: Port | None) -> dict[str, dict[str, tuple[int, int]]]:
         """Returns ``Kernel.counters`` for each chain of a card or of the node. Raises ``KvorumError``."""
         async with self._lock:
             table = nft.GUEST_TABLE if port else nft.NODE_TABLE
-            if self._kernel is None or not self._loaded or table not in self._loaded:
+            if (kernel := self._kernel) is None or (loaded := self._tables.loaded.get(table)) is None:
                 return {}
-            prefix = f"{port.name if port else 'host'}-"
-            names = [name for name in self._loaded[table].chains if name.startswith(prefix)]
-            return {name: await asyncio.to_thread(self._kernel.counters, table, name) for name in names}
+        names = [name for name in loaded.chains if name.startswith(f"{port.name if port else 'host'}-")]
+        return await in_worker(lambda: {name: kernel.counters(table, name) for name in names})
 
     # Following the store
 
+    async def _wake(self) -> None:
+        self._reconciler.wake()
+
     async def _follow(self) -> float | None:
-        await self.sync()
+        await asyncio.shield(self._sync(turn=next(iter(self.plan.waiting), "")))
         await self._save()
         self._store.keep_published(KEY, msgspec.msgpack.encode(self._addresses[:500]) if self.files else None)
-        pauses = (None if self.state is State.OFF else LOOK_S, stored.trial_left_s(self._store))
+        # Without quorum, the node's own corosync.conf may change without the store's.
+        is_settled = self._store.membership.quorate and not self._surveyor.awaits_names
+        look_s = LOOK_S if is_settled and self.state is not State.FAILED else SOON_S
+        pauses = (None if self.state is State.OFF else look_s, stored.trial_left_s(self._store))
+        if pauses[1] == 0 and self._was_on_trial:  # the trial has ended during this step
+            return 0.0
         return min(filter(None, pauses), default=None)
 
     async def sync(self, *, anew: bool = False) -> None:
         """Bring the kernel up to date. ``state`` tells the result. ``anew`` replaces the whole tables."""
         await asyncio.shield(self._sync(anew))  # a cancelled start must not leave the kernel's state unknown
 
-    async def _sync(self, anew: bool) -> None:
+    async def _sync(self, anew: bool = False, turn: str = "", starting: Port | None = None) -> None:
         async with self._lock:
-            before, version = self._reported(), self._store.version
-            was_off = self.files is None
-            await self._compile()
+            files, state, before, version = self.files, self.state, self._reported(), self._store.version
+            await self._compile(starting.name if starting else turn)
             if anew:
-                self._loaded = self._filters_bridges = None
+                self._tables.forget()
+                self._is_clean, self._filters_bridges = False, None
+            if starting:
+                self._tables.retry(starting.vmid)
             await self._load()
-            await self._set_logging(self._loaded_plan.logs)
+            await self._set_tasks()
             self.version = version
-            if was_off and self.files is not None:
-                self._reconciler.wake()
-            if before != self._reported():
+            if self.files is not files or before != self._reported():
                 self._on_change()
+            if self.state is not state or self.plan.waiting:  # the timer depends on the state
+                self._reconciler.wake()
+            if starting:
+                self._check_loaded(starting)
 
     def _reported(self) -> object:
-        """Returns what this node's problems depend on."""
-        files = self.files
-        faults = (files.outdated, files.cluster.problems, files.host) if files else None
-        return self.state, self.error, self._loaded_plan, faults
+        """Returns what this node's problems depend on, besides the files."""
+        return self.state, self.error, self._filters_bridges, set(self._tables.refused)
 
-    async def _compile(self) -> None:
-        store, texts, is_confirmed = self._store, self._read(), stored.is_armed(self._store)
-        is_on_trial = self._good is not None and stored.trial_left_s(store) is not None
-        if self._good is not None and not texts.cluster and not store.membership.quorate:
+    async def _compile(self, turn: str) -> None:
+        store, left_s = self._store, stored.trial_left_s(self._store)
+        is_confirmed, is_quorate, self._was_on_trial = (
+            stored.is_armed(store),
+            store.membership.quorate,
+            bool(left_s),
+        )
+        is_on_trial = self._good is not None and left_s is not None
+        texts = await self._read()
+        if self._good is not None and not texts.cluster and not is_quorate:
             texts, is_confirmed = self._good, True  # the store is empty until it has the others' copy
-        if not is_confirmed or (self._good is None and not self._is_enabled.of(texts.cluster)):
-            self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
+        is_enabled = self._good is not None or await asyncio.to_thread(stored.enables, texts.cluster)
+        if not is_confirmed or not is_enabled:
+            self._switch_off()
             return
         found = await self.surroundings()
         self.needs = replace(found.needs, is_challenged=self._challenges > 0)
@@ -295,25 +335,32 @@ class Loader:
         oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
         self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
         ports = [port for port, _ in self._ports.values()]
-        if (inputs := (texts, self.needs, found.local_network, ports, is_on_trial)) == self._inputs:
+        inputs = (texts, self.needs, found.local_network, ports, is_on_trial)
+        if inputs == self._inputs and turn not in self.plan.waiting:
             return
         files = await asyncio.to_thread(self._chooser.choose, texts, self._good, found.local_network)
         if files.cluster.options.enable:
-            self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports)
+            self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports, turn)
             self.files, self._inputs = files, inputs
             if not is_on_trial:  # an undo that restores a broken file must not fall back on the undone rules
                 self._good = files.good
         else:
-            self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
+            self._switch_off()
 
-    def _read(self) -> Texts:
-        store = self._store
-        text = Edit(store).text
-        if not (cluster := stored.text_in_force(store, CLUSTER_FILE)):
+    def _switch_off(self) -> None:
+        self.files, self.plan, self._good, self._inputs = None, Plan(), None, None
+        self._chooser, self._compiler = Chooser(), Compiler()
+
+    async def _read(self) -> Texts:
+        store, read = self._store, stored.reader(self._store)
+        if store.read(CLUSTER_FILE) is None and store.read(trial.FILE) is None:
             return Texts()
         ids = (name.removesuffix(".fw") for name in store.names("firewall") if name.endswith(".fw"))
-        guests = {int(id): text(GUEST_FILE.format(vmid=int(id))) for id in ids if id.isdecimal()}
-        return Texts(cluster, stored.text_in_force(store, HOST_FILE.format(node=store.node)), guests)
+        guests = {int(id): read(GUEST_FILE.format(vmid=int(id))) for id in ids if id.isdecimal()}
+        cluster, host = (stored.in_force(store, p) for p in (CLUSTER_FILE, HOST_FILE.format(node=store.node)))
+        return await asyncio.to_thread(
+            lambda: Texts(text, host(), guests) if (text := cluster()) else Texts()
+        )
 
     def _interfaces(self) -> set[str]:
         return {name for _, name in socket.if_nameindex()} if self._ports else set()
@@ -323,8 +370,8 @@ class Loader:
         if kernel is None:
             self.state = State.OFF if is_off else State.UNAVAILABLE
             return
-        was_used = self._saved or self._handles or self._store.read(CLUSTER_FILE)
-        if is_off and self.state is State.OFF and (self._loaded == {} or not was_used):
+        was_used = self._saved or self._store.read(CLUSTER_FILE)
+        if is_off and self.state is State.OFF and (self._is_clean or not was_used):
             return
         try:
             is_running = await asyncio.to_thread(self._load_blocking, kernel)
@@ -334,51 +381,37 @@ class Loader:
             self.state, self.error = State.FAILED, str(error)
         else:
             self.state = State.OFF if is_off else State.RUNNING if is_running else State.STOPPED
-            self.error = ""
+            self.error, self._is_clean = "", is_off
 
     def _load_blocking(self, kernel: Kernel) -> bool:
         """Returns false if the firewall is stopped."""
-        plan, present = self.plan, kernel.handles()
-        if self._loaded is None or present != self._handles:
-            self._loaded, self._loaded_plan = None, Plan()
         if kernel.is_stopped:
-            self._loaded, self._loaded_plan, self._handles = {}, Plan(), present
+            self._tables = Tables(kernel)
             return False
         if self._filters_bridges is None and self.files and self.files.filtered_guests:  # one may come here
             self._filters_bridges = kernel.filters_bridges()
-        if self._loaded is None or plan is not self._loaded_plan:
-            tables = plan.tables(with_cards=bool(self._filters_bridges))
-            stale = present.keys() - tables.keys() if self._loaded is None else ()
-            script = "".join(f"{line}\n" for name in stale for line in nft.removal(name))
-            if script := script + nft.script(self._loaded, tables):
-                if (handles := self._transact(kernel, script)) is None:
-                    return False
-                self._handles = handles
-            self._loaded = tables
-            self._loaded_plan = plan if self._filters_bridges or not plan.cards else replace(plan, cards={})
+        self._tables.load(self.plan if self._filters_bridges else replace(self.plan, cards={}))
         self._apply_settings(kernel, self.files.host.options if self.files else HostOptions())
-        return True
-
-    def _transact(self, kernel: Kernel, script: str) -> dict[str, int] | None:
-        try:
-            return kernel.load(script)
-        except KvorumError:
-            self._loaded = None  # somebody may have changed a table, so the next try replaces them
-            raise
+        return not kernel.is_stopped
 
     def _apply_settings(self, kernel: Kernel, options: HostOptions) -> None:
         for name in _SETTINGS:
-            if self._loaded and (value := getattr(options, name)) not in (None, self._settings.get(name)):
+            if self._tables.loaded and (value := getattr(options, name)) not in (
+                None,
+                self._settings.get(name),
+            ):
                 kernel.set(name, value)
                 self._settings[name] = value
 
-    async def _set_logging(self, is_wanted: bool) -> None:
-        if is_wanted and self._logging is None:
-            self._logging = asyncio.create_task(Reconciler("firewall's log", self.packets.receive).run())
-        elif not is_wanted and (task := self._logging) is not None:
-            self._logging = None
-            async with cancelled_on_exit(task):
-                pass
+    async def _set_tasks(self) -> None:
+        is_on = self._is_running and self.state not in (State.OFF, State.UNAVAILABLE)
+        logs = self.plan.logs or any(part.logs for part in self._tables.cards.values())
+        for each, is_wanted in ((self._watching, is_on), (self._logging, is_on and logs)):
+            if is_wanted and each not in self._tasks:
+                self._tasks[each] = asyncio.create_task(each.run())
+            elif not is_wanted and each in self._tasks:
+                async with cancelled_on_exit(self._tasks.pop(each)):
+                    pass
 
     # The other nodes' addresses
 
@@ -405,13 +438,15 @@ class Loader:
         surveyor, good = self._surveyor, self._good
         memory = _Memory(good, dict(surveyor.node_addresses), dict(surveyor.host_addresses)) if good else None
         wanted = (memory, Plan(self.plan.node)) if memory else None
-        if wanted == self._saved or self.state is State.FAILED:
+        has_failed = self.state is State.FAILED and nft.NODE_TABLE not in self._tables.loaded
+        if wanted == self._saved or has_failed:
             return
+        is_same_node = wanted and self._saved and wanted[1].node is self._saved[1].node
 
         def write() -> None:
             if memory is not None:
                 durable.write(self._memory_path, msgspec.msgpack.encode(_encodable(memory)))
-            if self._kernel is not None:
+            if self._kernel is not None and not is_same_node:
                 self._kernel.save(nft.script(None, wanted[1].node) if wanted else "")
             if memory is None:
                 durable.remove(self._memory_path)

@@ -19,6 +19,7 @@ from kvorum.core.errors import Conflict
 from kvorum.firewall import stored
 from kvorum.firewall.chains import API_PORT, node_chains
 from kvorum.firewall.document import Level
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Texts
 from kvorum.firewall.loader import Loader
 from kvorum.firewall.model import CLUSTER_FILE, HOST_FILE, ICMPV6, TCP, Action, Address, Direction
@@ -57,7 +58,7 @@ class Judge:
             dest, iface = await asyncio.to_thread(way_to, caller)
             packet = replace(packet, dest=dest, iface=iface)
         elif good is not None:
-            good = Texts(good.cluster, stored.text_in_force(ctx.store, target.path))
+            good = Texts(good.cluster, await in_worker(stored.in_force(ctx.store, target.path)))
         return cls(node, packet, await loader.surroundings(), good)
 
     def check(self, before: Reader, after: Reader) -> None:

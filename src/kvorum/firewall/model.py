@@ -15,9 +15,12 @@ use the file: an unreadable option has its strictest value, and ``BrokenRule`` s
 from __future__ import annotations
 
 import enum
+import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv6Address
+
+import msgspec
 
 from kvorum.core.guest_types import FIREWALL_FILE
 from kvorum.core.sections import Problem
@@ -28,6 +31,11 @@ BLACKLIST, MANAGEMENT, IP_FILTER = "blacklist", "management", "ipfilter-{card}"
 """The IP sets with a meaning of their own. The first two are the cluster's, and the last is a guest's."""
 LOCAL_NETWORK = "local_network"
 """The alias for the nodes' network. ``resolve_cluster`` takes its value if cluster.fw does not define it."""
+
+MAX_GUEST_RULES = 1000
+"""The API lets a guest have this many rules, with those of its security groups."""
+MAX_LOADED_RULES = 250_000
+"""A node loads this many rules for all cards of a guest. A file may be older than the API's limit."""
 
 ICMP, TCP, UDP, ICMPV6 = 1, 6, 17, 58
 PORT_PROTOCOLS = frozenset({TCP, UDP, 33, 132, 136})
@@ -73,8 +81,11 @@ class Scope(enum.StrEnum):
     GUEST = "guest"
 
 
-@dataclass(frozen=True, slots=True)
-class Span:
+class Record(msgspec.Struct, frozen=True, gc=False):
+    """A value that a file may have for each of its lines. The garbage collector does not visit it."""
+
+
+class Span(Record, frozen=True, order=True):
     """A range of addresses of one IP version, including both ends. An address or a network is a span too."""
 
     version: int
@@ -93,14 +104,15 @@ class Span:
 
     def __str__(self) -> str:
         """Returns an address, a network or ``first-last``. Both nft and the files accept these forms."""
+        if self.version == 4 and self.first == self.last:
+            return socket.inet_ntoa(self.first.to_bytes(4))
         (first, last), size = self.ends, self.last - self.first + 1
         if size.bit_count() > 1 or self.first % size:
             return f"{first}-{last}"
         return f"{first}/{first.max_prefixlen + 1 - size.bit_length()}" if size > 1 else str(first)
 
 
-@dataclass(frozen=True, slots=True)
-class Name:
+class Name(Record, frozen=True):
     """A reference to an alias or an IP set."""
 
     name: str
@@ -111,8 +123,7 @@ class Name:
         return f"{self.scope}/{self.name}" if self.scope else self.name
 
 
-@dataclass(frozen=True, slots=True)
-class Addresses:
+class Addresses(Record, frozen=True):
     """A rule's source or destination: a list of spans and aliases, or one IP set."""
 
     spans: tuple[Span, ...] = ()
@@ -122,8 +133,7 @@ class Addresses:
     ipset: Name | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Service:
+class Service(Record, frozen=True):
     """A protocol, with its ports or its ICMP type."""
 
     protocol: int
@@ -134,8 +144,7 @@ class Service:
     icmp_code: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Rule:
+class Rule(Record, frozen=True):
     """A rule that accepts, drops or rejects packets."""
 
     direction: Direction
@@ -154,8 +163,7 @@ class Rule:
     """The line as it is written, without its comment."""
 
 
-@dataclass(frozen=True, slots=True)
-class GroupRule:
+class GroupRule(Record, frozen=True):
     """A rule that stands for the rules of a security group."""
 
     group: str
@@ -165,8 +173,7 @@ class GroupRule:
     text: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenRule:
+class BrokenRule(Record, frozen=True):
     """A line among the rules that can't be read, or that names something that does not exist.
 
     Skipping a rule that was meant to block would open what it covers. So an enabled rule with ``blocks``
@@ -187,8 +194,7 @@ AnyRule = Rule | GroupRule | BrokenRule
 """A rule's index in its tuple is its ``pos`` in the API. Disabled and broken rules count."""
 
 
-@dataclass(frozen=True, slots=True)
-class Alias:
+class Alias(Record, frozen=True):
     """A name for an address or a network."""
 
     name: str
@@ -197,14 +203,12 @@ class Alias:
     line: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
+class Member(Record, frozen=True):
     """A line of an IP set."""
 
     value: Span | Name | None
     """None if the line can't be read."""
     nomatch: bool = False
-    line: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +220,10 @@ class IpSet:
     spans: tuple[Span, ...] = ()
     """In a resolved file: exactly the set's addresses, sorted and without overlaps."""
     line: int = 0
+    alias_lines: Mapping[int, int] = field(default_factory=dict)
+    """The line of each member that names an alias, by the member's index. Empty in a resolved file."""
+    gaps: frozenset[bool] = frozenset()
+    """The values of ``nomatch`` among the members that can't be read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,3 +328,8 @@ class GuestFirewall:
     aliases: Mapping[str, Alias] = field(default_factory=dict)
     ipsets: Mapping[str, IpSet] = field(default_factory=dict)
     problems: tuple[Problem, ...] = ()
+
+    def rule_count(self, cluster: ClusterFirewall) -> int:
+        """Returns the number of enabled rules in a resolved file, with those of its security groups."""
+        sizes = {name: sum(rule.enabled for rule in group.rules) for name, group in cluster.groups.items()}
+        return sum(sizes[r.group] if isinstance(r, GroupRule) else 1 for r in self.rules if r.enabled)

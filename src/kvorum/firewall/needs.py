@@ -8,7 +8,7 @@ import ipaddress
 import re
 import socket
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -16,6 +16,7 @@ import psutil
 
 from kvorum.access.files import domains_cfg
 from kvorum.cluster.join import join_token
+from kvorum.core import netlink
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -148,6 +149,11 @@ class Host:
         return cls(tuple(_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
 
 
+def address_changes() -> AsyncIterator[None]:
+    """Yields whenever an address of this node changes. This is a reconciler's source."""
+    return netlink.events(netlink.ROUTE, 0x110)  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR: rtnetlink(7)
+
+
 def _interfaces() -> Iterator[Interface]:
     for entries in psutil.net_if_addrs().values():
         for entry in entries:
@@ -191,6 +197,11 @@ class Surveyor:
         self._lookups: set[asyncio.Task[None]] = set()
         self.node_addresses: dict[str, tuple[str, ...]] = {}
         self.host_addresses: dict[str, tuple[str, ...]] = {}
+
+    @property
+    def awaits_names(self) -> bool:
+        """Whether a host name is being looked up, or has no address yet."""
+        return bool(self._lookups or self._resolved_at.keys() - self.host_addresses.keys())
 
     async def survey(self, published: Mapping[str, tuple[str, ...]]) -> Surroundings:
         """``published`` has the addresses that the nodes announce now."""

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import AsyncIterator, Iterator
 
 from kvorum.core import netlink
 
 _GET_TABLE, _TABLE_NAME, _TABLE_HANDLE = 10 << 8 | 1, 1, 4
+_GET_RULES, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_NOTES = 10 << 8 | 7, 2, 4, 7
+_EXPRESSION_NAME, _EXPRESSION_DATA, _BYTES, _PACKETS = 1, 2, 1, 2
+_NFTABLES_GROUP = 1 << 6
 _FAMILIES = {"inet": 1, "bridge": 7}
 
 
@@ -23,3 +27,24 @@ def table_handle(family: str, name: str) -> int | None:
     except FileNotFoundError:
         return None
     return int.from_bytes(netlink.attributes(table[4:])[_TABLE_HANDLE])
+
+
+def counters(table: str, chain: str) -> Iterator[tuple[str, int, int]]:
+    """Yields the comment, the packets and the bytes of each rule in a chain that has them."""
+    family, name = table.split()
+    request = header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
+    request += netlink.attribute(_RULE_CHAIN, chain)
+    for answer in netlink.request(netlink.NETFILTER, _GET_RULES, request, netlink.DUMP):
+        rule = netlink.attributes(answer[4:])
+        if not (notes := rule.get(_RULE_NOTES, b"")).startswith(b"\0"):  # a type, a length, and the comment
+            continue
+        comment = notes[2:].partition(b"\0")[0].decode(errors="replace")
+        for _, data in netlink.each_attribute(rule[_RULE_EXPRESSIONS]):
+            if (expression := netlink.attributes(data))[_EXPRESSION_NAME] == b"counter\0":
+                counter = netlink.attributes(expression[_EXPRESSION_DATA])
+                yield comment, int.from_bytes(counter[_PACKETS]), int.from_bytes(counter[_BYTES])
+
+
+def changes() -> AsyncIterator[None]:
+    """Yields whenever a program changes a table of nftables. This is a reconciler's source."""
+    return netlink.events(netlink.NETFILTER, _NFTABLES_GROUP)

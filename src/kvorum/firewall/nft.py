@@ -21,14 +21,18 @@ from kvorum.firewall.steps import Among, Chain, Origin, Step, Trait, Why
 NODE_TABLE, GUEST_TABLE = "inet kvorum", "bridge kvorum"
 LOG_GROUP = 8006
 """The NFLOG group of logged packets."""
-PROBE = f"table {GUEST_TABLE}_probe {{ chain c {{ ct state established accept; }}; }}\n"
+PROBE_TABLE = f"{GUEST_TABLE}_probe"
+PROBE = f"table {PROBE_TABLE} {{ chain c {{ ct state established accept; }}; }}\n"
 """A script that only a kernel accepts which can filter a bridge with state."""
 
 _SAFE = re.compile(r"[A-Za-z0-9_.:@/ -]{1,127}")
 _RATE = re.compile(r"[1-9][0-9]{0,8}/(second|minute|hour|day)")
 _FAMILIES = {4: "ip", 6: "ip6"}
 _MAX_SPELLED_OUT = 4
-"""A list up to this length becomes one rule per entry. Thousands of small sets would load slowly."""
+"""A step's only list becomes one rule per entry up to this length, because many small sets load slowly."""
+_PORTS = 0
+"""The ``Span.version`` of a range of ports."""
+_TYPES = {_PORTS: "inet_service", 4: "ipv4_addr", 6: "ipv6_addr"}
 _MAX_BURST = 200_000
 """The kernel refuses a limit whose burst takes more than 2**64 ns, as a larger one would at 1/day."""
 _VERDICTS = {Action.ACCEPT: "accept", Action.DROP: "drop", Action.REJECT: "goto refuse"}
@@ -63,7 +67,7 @@ class Table:
     sets: dict[str, tuple[str, tuple[Span, ...]]] = field(default_factory=dict)
     """Each set's declaration and spans. Spans of the other IP version don't count."""
     ports: set[str] = field(default_factory=set)
-    """The interfaces that have chains."""
+    """The interfaces of a part."""
 
 
 def chain_name(port: str, direction: Direction) -> str:
@@ -102,6 +106,11 @@ def card_part(port: str, vmid: int, chains: Mapping[Direction, Chain], limit: Ra
     return table
 
 
+def blocked_card(port: str) -> Table:
+    """Returns the part of a card that may neither send nor receive."""
+    return Table({chain_name(port, way): ("drop",) for way in (Direction.IN, Direction.OUT)}, ports={port})
+
+
 def guest_table(parts: Sequence[Table]) -> Table:
     """Returns the table with the rules of all cards. A packet finds its chain by one lookup."""
     table = Table(
@@ -116,33 +125,38 @@ def guest_table(parts: Sequence[Table]) -> Table:
     # packet drops it and remembers it, and the sender's next try is answered.
     remember, refuse = [], []
     for version, ip in _FAMILIES.items():
-        types = (
-            f"iface_index . ipv{version}_addr . ipv{version}_addr . inet_proto . inet_service . inet_service"
-        )
+        ends = f"{_TYPES[version]} . {_TYPES[version]}"
+        types = f"iface_index . ether_addr . {ends} . inet_proto . inet_service . inet_service"
         table.sets[f"refused{version}"] = (
             f"type {types}; flags dynamic, timeout; timeout 5s; size 65535;",
             (),
         )
-        flow = f"meta iif . {ip} saddr . {ip} daddr . meta l4proto . th sport . th dport"
+        flow = f"meta iif . ether daddr . {ip} saddr . {ip} daddr . meta l4proto . th sport . th dport"
         remember.append(f"meta l4proto {{ tcp, udp }} add @refused{version} {{ {flow} }}")
         refuse.append(f"ct state new {flow} @refused{version} goto refuse")
+    ports = sorted(port for part in parts for port in part.ports)
     table.chains = {
         "refuse": _REFUSE,
         "refuse-later": (*remember, "drop"),
-        "from-guests": ("iifname vmap @cards-OUT",),
+        "from-guests": _dispatch("iifname", ports, Direction.OUT),
         "refusals": tuple(refuse),
-        "to-guests": ("oifname vmap @cards-IN",),
+        "to-guests": _dispatch("oifname", ports, Direction.IN),
         # The bridge's own answers for REJECT belong to no connection.
         "node-to-guests": (
             *(f"ct state invalid {each} accept" for each in _ANSWERS),
-            "oifname vmap @cards-IN",
+            *_dispatch("oifname", ports, Direction.IN),
         ),
     }
     for part in parts:
         table.chains |= part.chains
         table.sets |= part.sets
-        table.ports |= part.ports
     return table
+
+
+def _dispatch(selector: str, ports: Sequence[str], way: Direction) -> tuple[str, ...]:
+    # The map has no name, because nft reads all blocklists from the kernel before an 'add element'.
+    jumps = ", ".join(f"{_quoted(port)} : goto {chain_name(port, way)}" for port in ports)
+    return (f"{selector} vmap {{ {jumps} }}",) if ports else ()
 
 
 def script(old: Mapping[str, Table] | None, new: Mapping[str, Table]) -> str:
@@ -164,11 +178,9 @@ def removal(table: str) -> list[str]:
 
 
 def _changes(table: str, old: Table | None, new: Table) -> Iterator[str]:
-    maps = {f"cards-{way.upper()}": way for way in (Direction.IN, Direction.OUT) if table == GUEST_TABLE}
     if old is None:
         old = Table()
         yield f"add table {table}"
-        yield from (f"add map {table} {name} {{ type ifname : verdict; }}" for name in maps)
     for name in new.chains:
         if name not in old.chains:
             hook = f" {{ type filter hook {new.hooks[name]}; }}" if name in new.hooks else ""
@@ -180,27 +192,26 @@ def _changes(table: str, old: Table | None, new: Table) -> Iterator[str]:
     for name, rules in new.chains.items():
         if old.chains.get(name) != rules:
             yield from (f"add rule {table} {name} {rule}" for rule in rules)
-    for name, way in maps.items():
-        if gone := sorted(old.ports - new.ports):
-            yield f"delete element {table} {name} {{ {', '.join(map(_quoted, gone))} }}"
-        if added := sorted(new.ports - old.ports):
-            jumps = (f"{_quoted(port)} : goto {chain_name(port, way)}" for port in added)
-            yield f"add element {table} {name} {{ {', '.join(jumps)} }}"
+    if any(
+        f"refuse-{name}" in old.chains and new.chains.get(name) != old.chains[name] for name in old.chains
+    ):
+        # The new rules may accept what the old ones have remembered to reject.
+        yield from (f"flush set {table} refused{version}" for version in _FAMILIES)
     yield from (f"delete chain {table} {name}" for name in old.chains if name not in new.chains)
     yield from (f"delete set {table} {name}" for name in old.sets if name not in new.sets)
 
 
 def _set_changes(table: str, old: Table, new: Table) -> Iterator[str]:
     for name, (declaration, spans) in new.sets.items():
-        if name not in old.sets:
-            yield f"add set {table} {name} {{ {declaration} }}"
-        elif old.sets[name][1] != spans:
+        if name in old.sets:
+            if old.sets[name] == (declaration, spans):
+                continue
             yield f"flush set {table} {name}"
-        else:
-            continue
-        version = 4 if "ipv4" in declaration else 6
-        if elements := [str(span) for span in spans if span.version == version]:
-            yield f"add element {table} {name} {{ {', '.join(elements)} }}"
+        version = 4 if "ipv4" in declaration else 6 if "ipv6" in declaration else _PORTS
+        if elements := ", ".join([_text(span) for span in spans if span.version == version]):
+            yield f"add set {table} {name} {{ {declaration} elements = {{ {elements} }}; }}"
+        elif name not in old.sets:
+            yield f"add set {table} {name} {{ {declaration} }}"
 
 
 def origin_word(origin: Origin) -> str:
@@ -240,7 +251,8 @@ class _Writer:
             verdict = f"goto refuse-{self.name}"
         end = f"counter {verdict} comment {_quoted(word)}" if counts else verdict
         ends = [end] if step.log is LogLevel.NOLOG else [self._log(step, word), end]
-        for conditions in itertools.product(self._addresses(step), *self._others(step)):
+        most = _MAX_SPELLED_OUT if _lists(step) < 2 else 1
+        for conditions in itertools.product(self._addresses(step, most), *self._others(step, most)):
             for text in ends:
                 yield " ".join(filter(None, (*conditions, text)))
 
@@ -253,29 +265,39 @@ class _Writer:
         rate = limit.rate if _RATE.fullmatch(limit.rate) else RateLimit().rate
         return f"limit rate {rate} burst {min(max(1, limit.burst), _MAX_BURST):d} packets {log}"
 
-    def _addresses(self, step: Step) -> Iterator[str]:
+    def _addresses(self, step: Step, most: int) -> Iterator[str]:
         """Yields the alternatives for a step's addresses. A step that can't match has none."""
         if step.syn_rate_over:
             yield from (self._syn_rate(version, *step.syn_rate_over) for version in _FAMILIES)
         elif step.trait is Trait.ARP and step.source:
-            yield from self._among(f"{_ARP} arp saddr ip", step.source, 4)
+            yield from self._among(f"{_ARP} arp saddr ip", step.source, 4, most)
         elif step.source or step.dest:
             for version, ip in _FAMILIES.items():
-                sources = self._among(f"{ip} saddr", step.source, version)
-                for pair in itertools.product(sources, self._among(f"{ip} daddr", step.dest, version)):
+                sources = self._among(f"{ip} saddr", step.source, version, most)
+                for pair in itertools.product(sources, self._among(f"{ip} daddr", step.dest, version, most)):
                     yield " ".join(filter(None, pair))
         else:
             yield ""
 
-    def _among(self, selector: str, among: Among | None, version: int) -> list[str]:
+    def _among(self, selector: str, among: Among | None, version: int, most: int) -> list[str]:
         if among is None:
             return [""]
         if not among.name:
             assert not among.negated
-            return _one_of(selector, [_text(span) for span in among.spans if span.version == version])
-        name = f"set{version}-{_digest(among.name)}"
-        self.table.sets[name] = (f"type ipv{version}_addr; flags interval;", among.spans)
-        return [f"{selector} {'!= ' if among.negated else ''}@{name}"]
+            return self._one_of(selector, [span for span in among.spans if span.version == version], most)
+        return [f"{selector} {'!= ' if among.negated else ''}{self._set(among.name, version, among.spans)}"]
+
+    def _one_of(self, selector: str, spans: Sequence[Span], most: int) -> list[str]:
+        """Returns up to ``most`` alternatives. Equal lists share their set, in all rules and cards."""
+        texts = [_text(span) for span in spans]
+        if len(texts) > most:
+            texts = [self._set(",".join(texts), spans[0].version, tuple(spans))]
+        return [f"{selector} {text}" for text in texts]
+
+    def _set(self, key: str, version: int, spans: tuple[Span, ...]) -> str:
+        name = f"set{version}-{_digest(key)}"
+        self.table.sets[name] = (f"type {_TYPES[version]}; flags interval;", spans)
+        return f"@{name}"
 
     def _syn_rate(self, version: int, rate: int, burst: int) -> str:
         # An element keeps the limit with which it was added, so other figures need another set.
@@ -287,7 +309,7 @@ class _Writer:
         limit = f"limit rate over {max(1, rate):d}/second burst {max(1, burst):d} packets"
         return f"tcp flags & (syn|ack) == syn update @{name} {{ {_FAMILIES[version]} saddr {limit} }}"
 
-    def _others(self, step: Step) -> Iterator[Sequence[str]]:
+    def _others(self, step: Step, most: int) -> Iterator[Sequence[str]]:
         if step.iface:
             yield [f"{'oifname' if self.direction is Direction.OUT else 'iifname'} {_quoted(step.iface)}"]
         if step.other_mac_than:
@@ -298,7 +320,18 @@ class _Writer:
         if step.other_protocol_than is not None:
             yield [f"meta l4proto != {step.other_protocol_than:d}"]
         if step.service:
-            yield from _service(step.service)
+            yield from self._service(step.service, most)
+
+    def _service(self, service: Service, most: int) -> Iterator[list[str]]:
+        yield [f"meta l4proto {service.protocol:d}"]
+        for selector, ranges in (("th sport", service.source_ports), ("th dport", service.dest_ports)):
+            if ranges:
+                yield self._one_of(selector, [Span(_PORTS, *ends) for ends in ranges], most)
+        # nft's words 'icmp' and 'icmpv6' would add a condition on the IP version, which a step lacks.
+        if service.icmp_type is not None:
+            yield [f"@th,0,8 {service.icmp_type:d}"]
+            if service.icmp_code is not None:
+                yield [f"@th,8,8 {service.icmp_code:d}"]
 
 
 @lru_cache(maxsize=64)
@@ -308,24 +341,12 @@ def _common(steps: tuple[Step, ...], direction: Direction) -> tuple[str, tuple[s
     return f"common-{_digest(';'.join(rules))}", rules
 
 
-def _service(service: Service) -> Iterator[list[str]]:
-    yield [f"meta l4proto {service.protocol:d}"]
-    for selector, ranges in (("th sport", service.source_ports), ("th dport", service.dest_ports)):
-        if ranges:
-            yield _one_of(
-                selector, [f"{low:d}-{high:d}" if low < high else f"{low:d}" for low, high in ranges]
-            )
-    # nft's words 'icmp' and 'icmpv6' would add a condition on the IP version, which a step does not have.
-    if service.icmp_type is not None:
-        yield [f"@th,0,8 {service.icmp_type:d}"]
-        if service.icmp_code is not None:
-            yield [f"@th,8,8 {service.icmp_code:d}"]
-
-
-def _one_of(selector: str, values: Sequence[str]) -> list[str]:
-    if len(values) > _MAX_SPELLED_OUT:
-        return [f"{selector} {{ {', '.join(values)} }}"]
-    return [f"{selector} {value}" for value in values]
+def _lists(step: Step) -> int:
+    """Returns how many of a step's conditions list several values."""
+    lengths = [len(among.spans) for among in (step.source, step.dest) if among and not among.name]
+    if step.service:
+        lengths += (len(step.service.source_ports), len(step.service.dest_ports))
+    return sum(length > 1 for length in lengths)
 
 
 def _mac(text: str) -> str:
@@ -340,9 +361,11 @@ def _quoted(text: str) -> str:
 
 @lru_cache(maxsize=8192)
 def _text(span: Span) -> str:
-    return str(span)
+    if span.version != _PORTS:
+        return str(span)
+    return f"{span.first:d}-{span.last:d}" if span.first < span.last else f"{span.first:d}"
 
 
-@lru_cache(maxsize=1024)
 def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:16]
+    """Returns a name for which no tenant can find a second text, and so fill another's set."""
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:24]

@@ -120,6 +120,11 @@ class PacketLog:
                 lines += path.read_text(errors="replace").splitlines()
         return lines if vmid is None else [line for line in lines if line.startswith(f"{vmid} ")]
 
+    def entries(self, vmid: int | None, since: float, newest: int = 0) -> Iterator[Entry]:
+        """Yields the entries from the Unix time ``since`` on, among all ``lines`` or the ``newest`` ones."""
+        entries = map(read_line, self.lines(vmid)[-newest:])
+        return (entry for entry in entries if entry and entry.time >= since)
+
     def append(self, lines: list[str]) -> None:
         """Add lines. A full disk loses them. This call blocks."""
         with contextlib.suppress(OSError):

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from kvorum.core.plain_text import key_and_value, stripped, visible
 from kvorum.core.sections import Problem
 from kvorum.firewall import options, rule_lines, values
-from kvorum.firewall.document import Document, Entry, Level, Part
+from kvorum.firewall.document import Document, Level, Part, document_of
+from kvorum.firewall.large_files import Remembered
 from kvorum.firewall.model import (
     Alias,
     AnyRule,
@@ -21,25 +23,29 @@ from kvorum.firewall.model import (
     HostOptions,
     IpSet,
     Member,
+    Name,
 )
 
 
+@Remembered
 def parse_cluster(text: str) -> ClusterFirewall:
     """Parses cluster.fw."""
-    reader = _Reader(Document(text, Level.CLUSTER))
+    reader = _Reader(document_of(text, Level.CLUSTER))
     parts = reader.rules(), reader.aliases(), reader.ipsets(), reader.groups()
     return ClusterFirewall(ClusterOptions(**reader.options), *parts, in_order(reader.problems))
 
 
+@Remembered
 def parse_host(text: str) -> HostFirewall:
     """Parses a node's host.fw."""
-    reader = _Reader(Document(text, Level.HOST))
+    reader = _Reader(document_of(text, Level.HOST))
     return HostFirewall(HostOptions(**reader.options), reader.rules(), in_order(reader.problems))
 
 
+@Remembered
 def parse_guest(text: str) -> GuestFirewall:
     """Parses a guest's file."""
-    reader = _Reader(Document(text, Level.GUEST))
+    reader = _Reader(document_of(text, Level.GUEST))
     parts = reader.rules(), reader.aliases(), reader.ipsets()
     return GuestFirewall(GuestOptions(**reader.options), *parts, in_order(reader.problems))
 
@@ -49,9 +55,28 @@ def in_order(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     return tuple(sorted(problems, key=lambda problem: problem.line))
 
 
-def member_fields(entry: Entry) -> tuple[str, bool]:
+def member_fields(content: str) -> tuple[str, bool]:
     """Returns the address or alias in a line of an IP set, and whether the line excludes it."""
-    return stripped(entry.content.removeprefix("!")), entry.content.startswith("!")
+    return (stripped(content[1:]), True) if content.startswith("!") else (content, False)
+
+
+@Remembered
+def _members(lines: str) -> tuple[IpSet, list[int], dict[int, str]]:
+    """Returns a set without a name, and the indexes of its aliases and of its errors.
+
+    The result has no line numbers, so it outlives a change in another section.
+    """
+    members, errors = list[Member](), dict[int, str]()
+    for index, line in enumerate(lines.split("\n") if lines else ()):
+        text, nomatch = member_fields(line)
+        try:
+            members.append(Member(values.span_or_alias(text), nomatch))
+        except ValueError as error:
+            members.append(Member(None, nomatch))
+            errors[index] = str(error)
+    aliases = [index for index, member in enumerate(members) if isinstance(member.value, Name)]
+    gaps = frozenset(members[index].nomatch for index in errors)
+    return IpSet("", tuple(members), () if aliases else values.contents(members), gaps=gaps), aliases, errors
 
 
 class _Reader:
@@ -89,20 +114,15 @@ class _Reader:
         return aliases
 
     def ipsets(self) -> dict[str, IpSet]:
-        return {
-            name: IpSet(
-                name, tuple(map(self._member, self._document.entries(Part.IPSET, name))), line=at.line
-            )
-            for name, at in self._document.named(Part.IPSET).items()
-        }
-
-    def _member(self, entry: Entry) -> Member:
-        text, nomatch = member_fields(entry)
-        try:
-            return Member(values.span_or_alias(text), nomatch, entry.line)
-        except ValueError as error:
-            self._fail(entry.line, str(error))
-            return Member(None, nomatch, entry.line)
+        ipsets = {}
+        for name, header in self._document.named(Part.IPSET).items():
+            entries = self._document.entries(Part.IPSET, name)
+            ipset, aliases, errors = _members("\n".join([entry.content for entry in entries]))
+            for index, cause in errors.items():
+                self._fail(entries[index].line, cause)
+            alias_lines = {index: entries[index].line for index in aliases}
+            ipsets[name] = replace(ipset, name=name, line=header.line, alias_lines=alias_lines)
+        return ipsets
 
     def _fail(self, line: int, cause: str) -> None:
         self.problems.append(Problem(line, visible(cause), fatal=True))

@@ -5,15 +5,23 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.container.lxc.cards import port as container_port
 from kvorum.core.memo import MemoEach
 from kvorum.firewall import nft
-from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
+from kvorum.firewall.chains import Card, Needs, card_chains, check_count, node_chains
 from kvorum.firewall.last_good import Files
-from kvorum.firewall.model import ClusterFirewall, Direction, GuestFirewall, HostFirewall, LogLevel
+from kvorum.firewall.model import (
+    MAX_GUEST_RULES,
+    MAX_LOADED_RULES,
+    ClusterFirewall,
+    Direction,
+    HostFirewall,
+    LogLevel,
+)
 from kvorum.firewall.steps import Chain, single
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.container_config import ContainerConfig
@@ -22,7 +30,17 @@ from kvorum.network.links.filter import Port
 from kvorum.network.links.tap import tap_port
 
 _INTERFACE = re.compile(r"(?:tap|veth)([0-9]+)i([0-9]+)")
-_Inputs = tuple[ClusterFirewall, HostFirewall, GuestFirewall, Card]
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """The compiled rules of one card."""
+
+    card: Card
+    table: nft.Table
+    logs: bool = False
+    fault: str = ""
+    """Says why the rules can't be compiled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,13 +49,16 @@ class Plan:
 
     node: Mapping[str, nft.Table] = field(default_factory=dict)
     """The node's table, unless its own firewall is off."""
-    cards: Mapping[str, nft.Table] = field(default_factory=dict)
+    cards: Mapping[str, Part] = field(default_factory=dict)
     """The part of each filtered card, by the name of its interface."""
     logs: bool = False
+    """Whether the node's own rules log packets."""
+    waiting: tuple[str, ...] = ()
+    """The cards that stay as they are until it is their turn."""
 
-    def tables(self, *, with_cards: bool = True) -> dict[str, nft.Table]:
+    def tables(self) -> dict[str, nft.Table]:
         """Returns the tables by name."""
-        parts = list(self.cards.values()) if with_cards else []
+        parts = [part.table for part in self.cards.values()]
         return {**self.node, **({nft.GUEST_TABLE: nft.guest_table(parts)} if parts else {})}
 
 
@@ -45,26 +66,47 @@ class Compiler:
     """Remembers each card's result, so that a change of one guest costs little."""
 
     def __init__(self) -> None:
-        self._cluster: ClusterFirewall | None = None
-        self._cards: MemoEach[str, _Inputs, tuple[nft.Table, bool]] = MemoEach(_compile_card)
+        self._files: Files | None = None
+        self._last = Plan()
+        self._numbers = Counter[int]()
+        """How many cards each guest had in the last plan."""
         self._node: MemoEach[None, tuple[ClusterFirewall, HostFirewall, Needs], Plan] = MemoEach(
             lambda _, inputs: _compile_node(*inputs)
         )
 
-    def plan(self, files: Files, needs: Needs, ports: Iterable[Port]) -> Plan:
-        """Returns the plan for the cards with ``firewall=1``. The cluster's firewall must be in force."""
-        if files.cluster is not self._cluster:  # comparing large IP sets for each card would take longer
-            self._cluster = files.cluster
-            self._cards.keep_only(())
+    def plan(self, files: Files, needs: Needs, ports: Sequence[Port], turn: str = "") -> Plan:
+        """Returns the plan for the cards with ``firewall=1``. The cluster's firewall must be in force.
+
+        If a guest's cards have more than ``MAX_GUEST_RULES`` rules in all, each waits for its ``turn``, so
+        that other changes can come between them. The first plan replaces the tables, and leaves none waiting.
+        """
+        cards, waiting = {}, []
+        filtered = files.filtered_guests
+        numbers = Counter(port.vmid for port in ports)
+        for port in (port for port in ports if port.vmid in filtered):
+            part, card = self._last.cards.get(port.name), card_of(port)
+            if not part or part.card != card or not self._is_current(files, port, numbers):
+                rules = numbers[port.vmid] * files.guests[port.vmid].rule_count(files.cluster)
+                if self._files and port.name != turn and MAX_GUEST_RULES < rules <= MAX_LOADED_RULES:
+                    waiting.append(port.name)
+                else:
+                    part = _compile_card(port.name, files, card, rules)
+            if part:
+                cards[port.name] = part
+        queue = dict.fromkeys([*(name for name in self._last.waiting if name in waiting), *waiting])
         own = self._node.of(None, (files.cluster, files.host, needs))
-        cards = {
-            port.name: self._cards.of(port.name, (files.cluster, files.host, guest, card_of(port)))
-            for port in ports
-            if (guest := files.guests.get(port.vmid)) is not None and guest.options.enable
-        }
-        self._cards.keep_only(cards)
-        logs = own.logs or any(logs for _, logs in cards.values())
-        return Plan(own.node, {name: part for name, (part, _) in cards.items()}, logs)
+        self._files, self._last = files, Plan(own.node, cards, own.logs, tuple(queue))
+        self._numbers = numbers
+        return self._last
+
+    def _is_current(self, files: Files, port: Port, numbers: Counter[int]) -> bool:
+        if (last := self._files) is None or port.name in self._last.waiting:
+            return False
+        if self._last.cards[port.name].fault and numbers[port.vmid] < self._numbers[port.vmid]:
+            return False
+        # ``Chooser`` returns the same objects for the same texts. Comparing large IP sets would take long.
+        is_same = last.cluster is files.cluster and last.guests.get(port.vmid) is files.guests[port.vmid]
+        return is_same and last.host.options == files.host.options
 
 
 def _compile_node(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> Plan:
@@ -73,10 +115,14 @@ def _compile_node(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) ->
     return Plan(tables, logs=_logs(chains))
 
 
-def _compile_card(name: str, inputs: _Inputs) -> tuple[nft.Table, bool]:
-    cluster, _, _, card = inputs
-    chains = card_chains(*inputs)
-    return nft.card_part(name, card.vmid, chains, cluster.options.log_ratelimit), _logs(chains)
+def _compile_card(name: str, files: Files, card: Card, rules: int) -> Part:
+    try:
+        check_count(rules)
+        chains = card_chains(files.cluster, files.host, files.guests[card.vmid], card)
+        table = nft.card_part(name, card.vmid, chains, files.cluster.options.log_ratelimit)
+    except ValueError as error:
+        return Part(card, nft.blocked_card(name), fault=str(error))
+    return Part(card, table, _logs(chains))
 
 
 def _logs(chains: Mapping[Direction, Chain]) -> bool:

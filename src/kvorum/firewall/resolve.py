@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import heapq
-import itertools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+
+from msgspec import structs
 
 from kvorum.core.sections import Problem
 from kvorum.firewall.model import (
@@ -30,7 +30,7 @@ from kvorum.firewall.model import (
 )
 from kvorum.firewall.parse import in_order
 from kvorum.firewall.rule_lines import FieldError
-from kvorum.firewall.values import merged
+from kvorum.firewall.values import contents, merged
 
 NOWHERE = Span(0, 0, 0)
 """The value of the alias ``local_network`` while the nodes' network is unknown. It contains no address."""
@@ -70,7 +70,6 @@ class Names:
         self, cluster: ClusterFirewall, guest: GuestFirewall | None = None, problems: Iterable[Problem] = ()
     ) -> None:
         self._cluster, self._guest = cluster, guest or GuestFirewall()
-        self._gaps: dict[Name, set[bool]] = {}
         self.problems = list(problems)
 
     def alias_scope(self, name: Name) -> Scope:
@@ -92,8 +91,7 @@ class Names:
 
     def resolved_sets(self, ipsets: Mapping[str, IpSet]) -> dict[str, IpSet]:
         """Returns IP sets with their ``spans``, and with members that name no alias."""
-        members = {name: tuple(map(self._member, ipset.members)) for name, ipset in ipsets.items()}
-        return {n: replace(ipsets[n], members=each, spans=_contents(each)) for n, each in members.items()}
+        return {name: self._resolved_set(each) if each.alias_lines else each for name, each in ipsets.items()}
 
     def rules(self, rules: Iterable[AnyRule]) -> tuple[AnyRule, ...]:
         """Returns resolved rules."""
@@ -110,7 +108,7 @@ class Names:
         if rule.source is None and rule.dest is None:
             return rule
         source, dest = self._addresses(rule, "source", rule.source), self._addresses(rule, "dest", rule.dest)
-        resolved = replace(rule, source=source, dest=dest)
+        resolved = structs.replace(rule, source=source, dest=dest)
         if not ip_versions(resolved):
             raise FieldError(
                 "dest" if dest else "source", "the rule mixes IPv4 and IPv6, so it never matches"
@@ -145,20 +143,21 @@ class Names:
         file = self._guest if exact.scope is Scope.GUEST else self._cluster
         if (ipset := file.ipsets.get(name.name)) is None:
             raise ValueError(f"there is no IP set '{name}'")
-        if exact not in self._gaps:
-            self._gaps[exact] = {member.nomatch for member in ipset.members if member.value is None}
-        if accepts in self._gaps[exact]:  # a lost exclusion would accept more, and a lost member block less
+        if accepts in ipset.gaps:  # a lost exclusion would accept more, and a lost member block less
             raise ValueError(f"the IP set '{name}' has a line that can't be read")
         return exact
 
-    def _member(self, member: Member) -> Member:
-        try:
-            return (
-                replace(member, value=self.alias(member.value)) if isinstance(member.value, Name) else member
-            )
-        except ValueError as error:
-            self.problems.append(Problem(member.line, str(error), fatal=True))
-            return replace(member, value=None)
+    def _resolved_set(self, ipset: IpSet) -> IpSet:
+        members, gaps = list(ipset.members), ipset.gaps
+        for index, line in ipset.alias_lines.items():
+            name, nomatch = members[index].value, members[index].nomatch
+            assert isinstance(name, Name)
+            try:
+                members[index] = Member(self.alias(name), nomatch)
+            except ValueError as error:
+                self.problems.append(Problem(line, str(error), fatal=True))
+                members[index], gaps = Member(None, nomatch), gaps | {nomatch}
+        return IpSet(ipset.name, tuple(members), contents(members), ipset.line, gaps=gaps)
 
 
 def ip_versions(rule: Rule) -> set[int]:
@@ -169,24 +168,3 @@ def ip_versions(rule: Rule) -> set[int]:
             versions &= {span.version for span in addresses.spans}
     protocols = {service.protocol for service in rule.services}
     return versions & ({4} if protocols == {ICMP} else {6} if protocols == {ICMPV6} else {4, 6})
-
-
-def _contents(members: Sequence[Member]) -> tuple[Span, ...]:
-    """Returns the addresses for which the smallest member around them is no exclusion."""
-    result: list[Span] = []
-    for version in (4, 6):
-        spans = [
-            (m.value, m.nomatch) for m in members if isinstance(m.value, Span) and m.value.version == version
-        ]
-        waiting = sorted(spans, key=lambda each: -each[0].first)
-        edges = sorted({edge for span, _ in spans for edge in (span.first, span.last + 1)})
-        around: list[tuple[int, bool, int]] = []
-        for start, end in itertools.pairwise(edges):
-            while waiting and waiting[-1][0].first == start:
-                span, nomatch = waiting.pop()
-                heapq.heappush(around, (span.last - span.first, not nomatch, span.last))
-            while around and around[0][2] < start:
-                heapq.heappop(around)
-            if around and around[0][1]:
-                result.append(Span(version, start, end - 1))
-    return merged(result)

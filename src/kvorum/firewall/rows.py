@@ -6,7 +6,7 @@ Each list has its own digest, so a change of an alias does not disturb somebody 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal, NotRequired, TypedDict, cast
 
 from kvorum.core import plain_text
@@ -93,15 +93,15 @@ def digest(entries: Iterable[Entry]) -> str:
     return hashlib.sha1(plain_text.encode(text), usedforsecurity=False).hexdigest()
 
 
-def _common(entries: Sequence[Entry], problems: Iterable[Problem] = ()) -> list[tuple[Entry, _Row]]:
+def _common(entries: Sequence[Entry], problems: Iterable[Problem] = ()) -> Iterator[tuple[Entry, _Row]]:
     causes, whole = {problem.line: problem.cause for problem in problems}, digest(entries)
-    rows = [(entry, _Row({"digest": whole})) for entry in entries]
-    for entry, row in rows:
+    for entry in entries:
+        row: _Row = {"digest": whole}
         if entry.comment:
             row["comment"] = readable(entry.comment)
         if entry.line in causes:
             row["kvorum-trouble"] = causes[entry.line]
-    return rows
+        yield entry, row
 
 
 def rules(document: Document, group: str, names: Names) -> list[RuleRow]:
@@ -145,7 +145,7 @@ def members(document: Document, name: str, problems: Iterable[Problem]) -> list[
     return [
         {"cidr": readable(cidr), "nomatch": nomatch or None, **row}
         for entry, row in _common(document.section(Part.IPSET, name), problems)
-        for cidr, nomatch in [member_fields(entry)]
+        for cidr, nomatch in [member_fields(entry.content)]
     ]
 
 

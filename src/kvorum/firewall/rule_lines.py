@@ -10,7 +10,8 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from kvorum.core.plain_text import visible
 from kvorum.firewall import values
@@ -61,6 +62,11 @@ def _field(name: str) -> Iterator[None]:
         raise FieldError(name, str(error)) from None
 
 
+def tight(text: str) -> str:
+    """Returns a text without blanks around its commas and at its ends."""
+    return ",".join(part.strip() for part in text.split(","))
+
+
 def split(content: str) -> tuple[dict[str, str], str]:
     """Returns a line's fields, and a sentence if a part of the line fits into none."""
     fields = {"enable": "0" if content.startswith("|") else "1"}
@@ -70,7 +76,7 @@ def split(content: str) -> tuple[dict[str, str], str]:
     fields |= {"type": type.lower(), "action": action or plain} | ({"macro": macro} if macro else {})
     if fields["type"] != "group":
         fields["action"] = fields["action"].upper()
-    words = iter(re.sub(r"(?:(?<!\s)\s+)?,\s*", ",", rest[match.end() if match else 0 :]).split())
+    words = iter(tight(rest[match.end() if match else 0 :]).split())
     for word in words:
         flag, _, value = word.partition("=")
         field = _FIELDS.get(flag.lstrip("-").lower()) if flag.startswith("-") else None

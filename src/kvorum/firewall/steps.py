@@ -9,10 +9,11 @@
 
 from __future__ import annotations
 
+import bisect
 import enum
 from dataclasses import dataclass
 
-from kvorum.firewall.model import Action, Address, Direction, LogLevel, Service, Span
+from kvorum.firewall.model import Action, Address, Direction, LogLevel, Record, Service, Span
 
 
 class Why(enum.StrEnum):
@@ -56,8 +57,7 @@ class Trait(enum.Enum):
     BAD_TCP_FLAGS = enum.auto()
 
 
-@dataclass(frozen=True, slots=True)
-class Origin:
+class Origin(Record, frozen=True):
     """Says where a step comes from."""
 
     why: Why
@@ -70,8 +70,7 @@ class Origin:
     text: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Among:
+class Among(Record, frozen=True):
     """A condition on an address."""
 
     spans: tuple[Span, ...]
@@ -82,7 +81,8 @@ class Among:
 
     def holds(self, address: Address) -> bool:
         """Returns whether an address meets the condition."""
-        return any(address in span for span in self.spans) != self.negated
+        after = bisect.bisect(self.spans, Span(address.version, int(address), 1 << 128))
+        return (after > 0 and address in self.spans[after - 1]) != self.negated
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,8 +102,7 @@ class Packet:
     """The sender's MAC address in upper case. "" stands for the card's own."""
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(Record, frozen=True):
     """Conditions, and what happens to a packet that meets all of them."""
 
     action: Action
@@ -133,7 +132,8 @@ class Step:
             if among and address is not None:
                 results[name] = among.holds(address)
             elif among:
-                is_possible = among.negated or any(span.version == packet.version for span in among.spans)
+                ends = (*among.spans[:1], *among.spans[-1:])
+                is_possible = among.negated or any(span.version == packet.version for span in ends)
                 results[name] = None if is_possible else False
         if self.iface:
             results["iface"] = None if packet.iface is None else packet.iface == self.iface
@@ -173,15 +173,13 @@ class Chain:
 
     def explain(self, packet: Packet) -> Answer:
         """Returns the first step that matches. A step that needs an open value does not match."""
-        passed: list[tuple[Step, set[str]]] = []
+        passed = {action: set[str]() for action in Action}
         for step in (*self.guards, *self.common, *self.rules):
             if names := step.open_values(packet):
-                passed.append((step, names))
+                passed[step.action].update(names if step.origin.file else ())
             elif names is not None:
-                others = (
-                    names for other, names in passed if other.origin.file and other.action != step.action
-                )
-                return Answer(step, frozenset[str]().union(*others))
+                del passed[step.action]
+                return Answer(step, frozenset[str]().union(*passed.values()))
         raise AssertionError("a chain ends with its policy")
 
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from kvorum.core import plain_text
 from kvorum.firewall import options, trial
-from kvorum.firewall.document import Document, Level
+from kvorum.firewall.document import Document, Level, document_of
 from kvorum.firewall.model import (
     CLUSTER_FILE,
     GUEST_FILE,
@@ -52,16 +52,21 @@ def trial_left_s(store: Store) -> float | None:
     return trial.left_s(pending, time.time())
 
 
-def text_in_force(store: Store, path: str) -> str:
-    """Returns a file's text, without a change whose trial has ended.
+def in_force(store: Store, path: str) -> Callable[[], str]:
+    """Returns a function that computes a file's present text, without a change whose trial has ended.
 
     A node without quorum can't undo such a change in the file, and must still stop enforcing it.
     """
     data = file.data if (file := store.read(path)) else b""
     pending = trial.decode(store.read(trial.FILE))
     if pending is not None and path in pending.files and not trial_left_s(store):
-        data = pending.files[path].undone(data)
-    return plain_text.decode(data)
+        return lambda: plain_text.decode(pending.files[path].undone(data))
+    return lambda: plain_text.decode(data)
+
+
+def text_in_force(store: Store, path: str) -> str:
+    """Like ``in_force``, for a short file or in a thread."""
+    return in_force(store, path)()
 
 
 def is_armed(store: Store) -> bool:
@@ -77,7 +82,7 @@ def has_consent(text: str) -> bool:
 @functools.lru_cache(maxsize=2)
 def enables(cluster_text: str) -> bool:
     """Returns whether the text of cluster.fw asks for the firewall."""
-    return bool(options.read(Document(cluster_text, Level.CLUSTER))[0].get("enable"))
+    return bool(options.read(document_of(cluster_text, Level.CLUSTER))[0].get("enable"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +92,8 @@ class Target:
     level: Level
     owner: str = ""
     """The node's name or the guest's id."""
+    dependents: tuple[Target, ...] = ()
+    """The files that may use this one's names, after ``with_dependents``."""
 
     @property
     def path(self) -> str:
@@ -96,29 +103,35 @@ class Target:
 
     def document(self, read: Reader) -> Document:
         """Returns the file's lines."""
-        return Document(read(self.path), self.level)
+        return document_of(read(self.path), self.level)
 
     def resolved(self, read: Reader) -> ClusterFirewall | HostFirewall | GuestFirewall:
         """Returns the file's contents. The alias ``local_network`` has no addresses unless it is defined."""
-        cluster = _cluster(read(CLUSTER_FILE))
+        shared = cluster(read)
         if self.level is Level.HOST:
-            return resolve_host(parse_host(read(self.path)), cluster)
-        return resolve_guest(parse_guest(read(self.path)), cluster) if self.level is Level.GUEST else cluster
+            return resolve_host(parse_host(read(self.path)), shared)
+        return resolve_guest(parse_guest(read(self.path)), shared) if self.level is Level.GUEST else shared
 
     def names(self, read: Reader) -> Names:
         """Returns the names that the file may use."""
         own = self.resolved(read) if self.level is Level.GUEST else None
-        return Names(_cluster(read(CLUSTER_FILE)), own if isinstance(own, GuestFirewall) else None)
+        return Names(cluster(read), own if isinstance(own, GuestFirewall) else None)
 
-    def with_dependents(self, store: Store) -> Iterator[Target]:
-        """Yields this file, and the files that may use its names."""
-        yield self
-        if self.level is Level.CLUSTER:
-            yield from (Target(Level.HOST, node) for node in store.names("nodes"))
-            yield from (Target(Level.GUEST, vmid) for vmid in sorted(store.guests()))
+    def with_dependents(self, store: Store) -> Target:
+        """Returns this file with its ``dependents``."""
+        if self.level is not Level.CLUSTER:
+            return self
+        hosts = (Target(Level.HOST, node) for node in store.names("nodes"))
+        guests = (Target(Level.GUEST, vmid) for vmid in sorted(store.guests()))
+        return Target(self.level, dependents=(*hosts, *guests))
 
 
 CLUSTER = Target(Level.CLUSTER)
+
+
+def cluster(read: Reader) -> ClusterFirewall:
+    """Returns the resolved cluster.fw."""
+    return _cluster(read(CLUSTER_FILE))
 
 
 @functools.lru_cache(maxsize=2)

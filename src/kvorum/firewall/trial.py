@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import difflib
+import itertools
+import re
 from collections.abc import Mapping
 
 import msgspec
@@ -13,6 +15,8 @@ from kvorum.store import File
 FILE = "firewall/trial.json"
 TRIAL_S = 60.0
 """How long a change waits for its confirmation, in seconds."""
+_LARGE_BYTES = 1 << 18
+_ADDRESS = re.compile(r"[\s!]*[0-9a-fA-F]+[.:]")
 
 
 class Texts(msgspec.Struct, frozen=True):
@@ -42,6 +46,24 @@ class Texts(msgspec.Struct, frozen=True):
         ending = plain_text.line_ending(text)
         return plain_text.encode(bom + "".join(line + ending for line in current))
 
+    def shortened(self) -> Texts:
+        """Returns the change without the untouched addresses of a large file, so that it fits the store.
+
+        ``undone`` takes those lines for later changes, which stay.
+        """
+        if len(self.before) + len(self.after) < _LARGE_BYTES:
+            return self
+        before, after = (_lines(plain_text.decode(data)) for data in (self.before, self.after))
+        untouched = {line for line in before if _ADDRESS.match(line)}.intersection(after)
+        pairs = (pair for lines in (before, after) for pair in itertools.pairwise(lines))
+        untouched -= {line for pair in pairs if not untouched.issuperset(pair) for line in pair}
+        texts = ("".join(f"{line}\n" for line in each if line not in untouched) for each in (before, after))
+        short = Texts(*map(plain_text.encode, texts))
+        is_enough = (
+            short.after != self.after and _lines(plain_text.decode(short.undone(self.after))) == before
+        )
+        return short if is_enough else self
+
 
 def _lines(text: str) -> list[str]:
     text = plain_text.with_newlines(plain_text.split_bom(text)[1])
@@ -49,7 +71,8 @@ def _lines(text: str) -> list[str]:
 
 
 def _diff(a: list[str], b: list[str]) -> difflib.SequenceMatcher[str]:
-    return difflib.SequenceMatcher(None, a, b)
+    known = set(a)  # the matcher makes a list for each different line of ``b``
+    return difflib.SequenceMatcher(None, a, [line if line in known else "\n" for line in b])
 
 
 class Trial(msgspec.Struct, frozen=True):
@@ -75,7 +98,8 @@ def extended(trial: Trial | None, user: str, now: float, changes: Mapping[str, T
     """Returns the trial with a further change. All of its changes are confirmed or undone together."""
     files = dict(trial.files if trial else {})
     for path, texts in changes.items():
-        files[path] = Texts(files[path].undone(texts.before), texts.after) if path in files else texts
+        before = files[path].undone(texts.before) if path in files else texts.before
+        files[path] = Texts(before, texts.after).shortened()
     return Trial(user, now, now + TRIAL_S, files)
 
 

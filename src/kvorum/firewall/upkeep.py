@@ -12,6 +12,7 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.firewall import stored, trial
 from kvorum.firewall.changes import end_trial
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.firewall.stored import AWAITED, CONSENT_FILE, GIVEN
 from kvorum.store import Store
@@ -37,14 +38,14 @@ class Upkeep:
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Do the work while the context is open."""
-        self._note_if_off(self._read(CLUSTER_FILE))
+        await self._look()
         on = [self._store.on_files(CLUSTER_FILE, CONSENT_FILE, trial.FILE), self._store.watch_membership]
         async with running(Reconciler("firewall's upkeep", self._work, on=on, retry_s=RETRY_S)):
             yield
 
     async def problems(self) -> list[Problem]:
         """Returns why a firewall that cluster.fw enables is not in force everywhere."""
-        if not stored.enables(self._read(CLUSTER_FILE)):
+        if not await in_worker(lambda: stored.enables(self._read(CLUSTER_FILE))):
             return []
         if old := node_versions(self._store).too_old("0.4", only_known=True):
             nodes = ", ".join(old)
@@ -61,13 +62,18 @@ class Upkeep:
         remedy = f"Check the rules, then run '{stored.CONFIRM}'. To leave it off, write '--enable 0'."
         return [Problem("firewall-unconfirmed", Severity.WARNING, Object.cluster(), message, remedy)]
 
-    def _note_if_off(self, text: str) -> None:
-        self._saw_it_off |= self._store.membership.quorate and not stored.enables(text)
+    async def _look(self) -> tuple[str, bool]:
+        """Returns the text of cluster.fw, and whether it enables the firewall."""
+        text, is_quorate = self._read(CLUSTER_FILE), self._store.membership.quorate
+        is_on = await in_worker(lambda: stored.enables(text))
+        self._saw_it_off |= is_quorate and not is_on
+        return text, is_on
 
     async def _work(self) -> float | None:
         self._on_change()
         await self._undo_if_due()
-        await edit_files(self._store, self._settle_consent, who=_WHO)
+        text, is_on = await self._look()
+        await edit_files(self._store, lambda edit: self._settle_consent(edit, text, is_on), who=_WHO)
         return stored.trial_left_s(self._store)
 
     async def _undo_if_due(self) -> None:
@@ -77,10 +83,11 @@ class Upkeep:
         if await end_trial(self._store, pending, keep=False, who=_WHO):
             self._warn(f"undid a change of the firewall by {pending.user}, because nobody confirmed it")
 
-    def _settle_consent(self, edit: Edit) -> None:
+    def _settle_consent(self, edit: Edit, text: str, is_on: bool) -> None:
         """Whoever enables the firewall while all nodes have one means it. An older file proves nothing."""
-        self._note_if_off(text := edit.text(CLUSTER_FILE))
-        if not stored.enables(text):
+        if edit.text(CLUSTER_FILE) != text:
+            return  # the change brings another step
+        if not is_on:
             if not stored.has_consent(edit.text(CONSENT_FILE)):
                 edit.delete(CONSENT_FILE)
         elif not edit.text(CONSENT_FILE):

@@ -7,15 +7,21 @@ come from /etc/protocols and /etc/services.
 from __future__ import annotations
 
 import functools
+import heapq
 import ipaddress
+import itertools
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
-from kvorum.firewall.model import ICMP, ICMPV6, TCP, UDP, Addresses, Name, Scope, Span
+from kvorum.firewall.large_files import ordered
+from kvorum.firewall.model import ICMP, ICMPV6, TCP, UDP, Addresses, Member, Name, Scope, Span
 
 NAME = r"[A-Za-z][A-Za-z0-9_-]+"
 NAME_LENGTH, GROUP_NAME_LENGTH = 64, 18
+
+_OCTET = "(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+_PLAIN_IPV4 = re.compile(rf"((?:{_OCTET}\.){{3}}{_OCTET})(?:/(3[0-2]|[12]?[0-9]))?")
 
 _PROTOCOLS = {"icmp": ICMP, "tcp": TCP, "udp": UDP, "icmpv6": ICMPV6, "ipv6-icmp": ICMPV6, "ipip": 4}
 """The common names, and those that /etc/protocols lacks or gives to another protocol."""
@@ -69,6 +75,9 @@ def reference(text: str) -> Name:
 
 def network(text: str) -> Span:
     """Reads an address or a network. The bits beyond the prefix don't count."""
+    if match := _PLAIN_IPV4.fullmatch(text):  # ``ipaddress`` is too slow for a blocklist
+        address, hosts = int.from_bytes(socket.inet_aton(match[1])), 0xFFFF_FFFF >> int(match[2] or 32)
+        return Span(4, address & ~hosts, address | hosts) if hosts else Span(4, address, address)
     try:
         parsed = ipaddress.ip_network(text if "%" not in text else "", strict=False)
     except ValueError:
@@ -105,12 +114,36 @@ def addresses(text: str) -> Addresses:
 def merged(spans: Iterable[Span]) -> tuple[Span, ...]:
     """Returns the same addresses as sorted spans that neither overlap nor touch."""
     result: list[Span] = []
-    for span in sorted(spans, key=lambda span: (span.version, span.first)):
+    for span in ordered(list(spans)):
         if result and result[-1].version == span.version and span.first <= result[-1].last + 1:
             result[-1] = Span(span.version, result[-1].first, max(result[-1].last, span.last))
         else:
             result.append(span)
     return tuple(result)
+
+
+def contents(members: Sequence[Member]) -> tuple[Span, ...]:
+    """Returns the addresses for which the smallest member around them is no exclusion."""
+    included, excluded = (
+        [m.value for m in members if m.nomatch is nomatch and isinstance(m.value, Span) and m.value.version]
+        for nomatch in (False, True)
+    )
+    if not excluded:
+        return merged(included)
+    result, exclusions = list[Span](), set(excluded)
+    for version in (4, 6):
+        waiting = list(ordered([span for span in (*included, *excluded) if span.version == version]))[::-1]
+        edges = ordered([edge for span in waiting for edge in (span.first, span.last + 1)])
+        around: list[tuple[int, bool, int]] = []
+        for start, end in itertools.pairwise(edges):
+            while waiting and waiting[-1].first == start:
+                span = waiting.pop()
+                heapq.heappush(around, (span.last - span.first, span not in exclusions, span.last))
+            while around and around[0][2] < start:
+                heapq.heappop(around)
+            if around and around[0][1] and start < end:
+                result.append(Span(version, start, end - 1))
+    return merged(result)
 
 
 def protocol(text: str) -> int:

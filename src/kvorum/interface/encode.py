@@ -53,6 +53,11 @@ class Encoded(Generic[T]):
         """Joins rows that are already encoded as JSON into one JSON array."""
         return cls(b"[%s]" % b",".join(rows))
 
+    @classmethod
+    def each(cls, rows: Iterable[object]) -> Encoded[T]:
+        """Encodes a long list row by row. In a thread, that lets the event loop run meanwhile."""
+        return cls.rows([to_json(plain(row)) for row in rows])
+
 
 @dataclass(frozen=True, slots=True)
 class Download(Generic[T]):

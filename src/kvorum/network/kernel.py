@@ -5,8 +5,6 @@ This module uses netlink (rtnetlink(7)) and never changes an interface.
 
 from __future__ import annotations
 
-import asyncio
-import errno
 import ipaddress
 import re
 import socket
@@ -263,14 +261,6 @@ def _with_vlans(port: Link, details: bytes) -> Link:
     return replace(port, untagged=untagged, tagged=tuple(tagged))
 
 
-async def changes() -> AsyncIterator[None]:
+def changes() -> AsyncIterator[None]:
     """Yields whenever an interface or its IPv4 addresses change. This is a reconciler's source."""
-    with netlink.connect(netlink.ROUTE, 0x11) as link:  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR: rtnetlink(7)
-        link.setblocking(False)
-        while True:
-            try:
-                await asyncio.get_running_loop().sock_recv(link, 1)
-            except OSError as error:
-                if error.errno != errno.ENOBUFS:  # more changes than the socket holds
-                    raise
-            yield
+    return netlink.events(netlink.ROUTE, 0x11)  # RTMGRP_LINK, RTMGRP_IPV4_IFADDR: rtnetlink(7)

@@ -7,10 +7,12 @@ them to the cluster log. Only its own node checks the file of a node or a guest.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from kvorum.core import sections
 from kvorum.core.problems import Object, Problem, Severity
@@ -20,6 +22,8 @@ from kvorum.store.file_checks import FileChecks, shown
 
 log = logging.getLogger(__name__)
 
+_MAX_ERRORS_IN_LOOP = 1000
+
 
 async def watch(store: Store, checks: FileChecks, on_new_error: Callable[[str], None]) -> None:
     """Log the errors in the cluster's files, now and after each change.
@@ -27,23 +31,28 @@ async def watch(store: Store, checks: FileChecks, on_new_error: Callable[[str], 
     If a change introduces a new error, ``on_new_error`` is also called with its message. To avoid duplicates,
     only the online node with the lowest id does this for the files that all nodes check.
     """
-    last = dict(checks.of_this_node())
+    version = -1
+    while version != store.version:  # a change during a slow check would have no event
+        version = store.version
+        last = dict(await checks.of_this_node())
     for path, problems in last.items():
-        for message in _new_messages(path, (), problems):
+        for message in (f"{path} {problem}" for problem in shown(problems)):
             log.warning("%s", message)
     async for change in store.watch():
         declared = None if change.directory else checks.find(change.path)
         if declared is None or declared.check is None or not declared.is_checked_here(change.path, store):
             continue
         if declared.defines:  # entries of other files may name what this file defines
-            old, last = last, dict(checks.of_this_node())
+            old, last = last, dict(await checks.of_this_node())
             new = last
         else:
             old = {change.path: last.pop(change.path, ())}
-            new = {change.path: found} if (found := checks.problems(change.path)) else {}
+            new = {change.path: found} if (found := await checks.problems_soon(change.path)) else {}
             last |= new
         for path, problems in new.items():
-            for message in _new_messages(path, old.get(path, ()), problems):
+            compare = partial(_new_messages, path, before := old.get(path, ()), problems)
+            is_long = len(before) + len(problems) > _MAX_ERRORS_IN_LOOP
+            for message in await asyncio.to_thread(compare) if is_long else compare():
                 log.warning("%s", message)
                 if _object(checks, path) != Object.cluster() or is_reporter(store.membership, store.node):
                     on_new_error(message)
@@ -53,7 +62,7 @@ async def find_problems(checks: FileChecks) -> list[Problem]:
     """Returns the errors in the files as entries for the list of problems."""
     return [
         _entry(_object(checks, path), path, problem)
-        for path, problems in checks.of_this_node().items()
+        for path, problems in (await checks.of_this_node()).items()
         for problem in shown(problems)
     ]
 

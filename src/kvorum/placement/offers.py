@@ -86,7 +86,11 @@ def publisher(store: Store, starter: QemuStarter, storages: Storages) -> Reconci
         offer = msgspec.structs.replace(own(starter), files=files, mappings=await devices.offered())
         store.keep_published(KEY, encode(offer), TTL_S)
 
-    changes = [devices.changed.watch, store.on_files("mapping/", cpu_models.FILE)]
+    changes = [
+        devices.changed.watch,
+        starter.card_filter.changed.watch,
+        store.on_files("mapping/", cpu_models.FILE),
+    ]
     return Reconciler("the node's offer", publish, on=changes, every_s=TICK_S)
 
 

@@ -14,9 +14,10 @@ from kvorum.cluster.config.followed import wait_until_applied
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.service import device_finisher
 from kvorum.core import durable
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
-from kvorum.core.reconciler import TICK_S
+from kvorum.core.reconciler import TICK_S, Signal
 from kvorum.core.recovery import DaemonLog, Recovery
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Operation, Participant
@@ -63,15 +64,24 @@ def firewall(base: Base) -> Part:
     from kvorum.firewall.kernel import Kernel
 
     get, checks, name = base.services.get, base.services.checks, firewall_loader.CHECK
+    filtering = get(GuestManager).starter.card_filter.changed
     loader = firewall_loader.Loader(
         base.store,
         base.paths,
         Kernel(base.paths) if base.machine.systemd else None,
         base.peers,
         lambda: [guest.config for guest in get(GuestManager).all_running()],
-        partial(checks.run_soon, name),
+        filtering.notify,
     )
-    checks.add(name, lambda: load_problems.find(loader, base.store.node))
+    checks.add(name, lambda: load_problems.find(loader, base.store.node), on=[filtering.watch])
+    checks.add(
+        "firewall-dhcp",
+        partial(load_problems.find_blocked_dhcp, loader, get(GuestManager).registry),
+        on=[
+            filtering.watch,
+            base.store.on_files(*(each.config_folder(base.store.node) for each in GuestType)),
+        ],
+    )
     changed, was_off = (
         partial(checks.run_soon, firewall_upkeep.CHECK),
         "firewall" in get(Components).seen_unused,
@@ -371,6 +381,7 @@ class LateFilter:
 
     def __init__(self, services: Services) -> None:
         self._services, self._components = services, services.get(Components)
+        self.changed = Signal()
 
     def filtering(self) -> Filtering:
         return self._loader().filtering() if "firewall" in self._components.active else Filtering()

@@ -24,7 +24,7 @@ from kvorum.core.entry_checks import Known, Named
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.store.api import Rename, Store
-from kvorum.store.edits import Edit
+from kvorum.store.edits import Edit, Runner
 
 _NODE_FOLDER = "nodes/{node}/"
 
@@ -97,6 +97,8 @@ class ClusterFile:
 
     The errors appear in the logs when the file is saved, in the list of problems, and in ``lists``.
     """
+    run: Runner | None = None
+    """Runs a slow ``check`` in a thread. That check may only ask for other files' texts."""
     lists: tuple[Listed, ...] = ()
     defines: Mapping[Named, Callable[[str | None], Iterable[str]]] = field(default_factory=dict)
     """Returns the names of the objects in this file, for other files' checks. A missing file is ``None``."""

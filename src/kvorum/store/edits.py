@@ -14,8 +14,9 @@ must have no other effects.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeVar
 
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
@@ -30,6 +31,8 @@ One writer wins each race. So up to this many writers of one file all succeed.
 """
 
 T = TypeVar("T")
+Runner = Callable[[Callable[[], Any]], Awaitable[Any]]
+"""Calls a function in a thread, as ``asyncio.to_thread`` does."""
 
 
 class Edit:
@@ -114,16 +117,16 @@ class Edit:
         return any(self.store.read(path) != file for path, file in self._originals.items())
 
 
-async def edit_files(store: Store, change: Callable[[Edit], T], *, who: str) -> T:
+async def edit_files(store: Store, change: Callable[[Edit], T], *, who: str, run: Runner | None = None) -> T:
     """Call ``change``, and commit its edit in one transaction. After a conflict, start over.
 
     Returns the result of ``change``. An edit without changes writes nothing. Errors from ``change`` and
-    ``Store.transact`` are passed on.
+    ``Store.transact`` are passed on. With ``run``, a slow ``change`` runs in a thread.
     """
     lost_races = refusals = 0
     while True:
         edit = Edit(store)
-        result = change(edit)
+        result: T = await run(partial(change, edit)) if run else change(edit)
         try:
             if operations := edit.operations:
                 await store.transact(operations, edit.preconditions, who=who)

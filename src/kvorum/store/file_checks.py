@@ -46,7 +46,8 @@ class _Questions:
         return self._ask(("names", kind), lambda: self._names(kind))
 
     def text(self, path: str) -> str:
-        return self._ask(("text", path), lambda: file.text if (file := self._store.read(path)) else "")
+        file = self._ask(("file", path), lambda: self._store.read(path))
+        return file.text if file else ""
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return self._ask(("published", key), lambda: dict(self._store.published(key)))
@@ -88,32 +89,50 @@ class FileChecks:
 
     def problems(self, path: str) -> tuple[Problem, ...]:
         """Returns the errors in a file, in the order of their lines. A missing file has none."""
+        if due := self._due(path):
+            self._results[path] = self._check(*due)
+        return self._known(path)
+
+    async def problems_soon(self, path: str) -> tuple[Problem, ...]:
+        """Like ``problems``, but a slow check leaves the event loop free."""
+        if due := self._due(path):
+            check = functools.partial(self._check, *due)
+            self._results[path] = await run(check) if (run := due[0].run) else check()
+        return self._known(path)
+
+    def _known(self, path: str) -> tuple[Problem, ...]:
+        return result.problems if (result := self._results.get(path)) else ()
+
+    def _due(self, path: str) -> tuple[ClusterFile, File] | None:
         file, last = self._store.read(path), self._results.get(path)
         if last is not None and last.file == file and last.questions.are_current():
-            return last.problems
+            return None
         if file is None or (declared := self.find(path)) is None or declared.check is None:
             self._results.pop(path, None)
-            return ()
-        questions, text = _Questions(path, self._store, self._names), file.text
+            return None
+        return declared, file
+
+    def _check(self, declared: ClusterFile, file: File) -> _Result:
+        assert declared.check is not None
+        questions, text = _Questions(file.path, self._store, self._names), file.text
         found = [
             Problem(number, "a carriage return does not end a line; save the file with newlines")
-            for number, line in enumerate(lines(text), 1)
+            for number, line in enumerate(lines(text) if "\r" in text else (), 1)
             if "\r" in stripped(line)
         ]
         found += (replace(each, cause=readable(each.cause)) for each in declared.check(text, questions))
-        self._results[path] = _Result(file, questions, tuple(sorted(found, key=lambda each: each.line)))
-        return self._results[path].problems
+        return _Result(file, questions, tuple(sorted(found, key=lambda each: each.line)))
 
     def without_effect(self, path: str) -> set[str]:
         """Returns the names of a file's entries that an error leaves without effect."""
         return {problem.entry for problem in self.problems(path) if problem.fatal}
 
-    def of_this_node(self) -> Mapping[str, tuple[Problem, ...]]:
+    async def of_this_node(self) -> Mapping[str, tuple[Problem, ...]]:
         """Returns the errors by path, in the cluster's files and those of this node and its guests."""
         paths = self.files.checked_paths(self._store)
         for path in self._results.keys() - set(paths):
             del self._results[path]
-        return {path: problems for path in paths if (problems := self.problems(path))}
+        return {path: problems for path in paths if (problems := await self.problems_soon(path))}
 
     def _names(self, kind: Named) -> Collection[str]:
         if kind is Named.NODE:

@@ -361,6 +361,8 @@ def random_guest(seed: str, count: str) -> None:
         number, vlans = dice.choice((0, 0, 1)), dice.choice(((), (), (20,)))
         port, link = f"tap100i{number}", links[number]
         chains, reasons = loading.load_cards(texts, cards)[port], Counter[str]()
+        # An unchanged chain may have rejected the same packet in the last round, and would not count it.
+        run(f"nft 'flush set {nft.GUEST_TABLE} refused4; flush set {nft.GUEST_TABLE} refused6'")
 
         def send_in(packet: Packet, data: bytes) -> None:
             world.send(frame(data, WORLD_MAC, MACS[number], vlans))
@@ -404,6 +406,38 @@ def frames() -> None:
     assert passes(arp(MACS[0], "0.0.0.0"), 0x8035)
     foreign = datagram(Packet(4, UDP, ip_address("192.0.2.2"), ip_address("192.0.2.9"), 1, 1), 0)
     assert not passes(foreign, 0x0800, vlans=(0, 0))
+
+
+def rejections() -> None:
+    """A remembered REJECT holds neither for another guest with the same address, nor for new rules."""
+    from kvorum.firewall.plan import Part, Plan
+    from kvorum.firewall.tables import Tables
+
+    (world, links), loading = bridge_with_cards(), Loading()
+    cards = {f"tap100i{n}": Card(100 + n, "net0", MACS[n]) for n in (0, 1)}
+    rejects, accepts = (f"[OPTIONS]\nenable: 1\npolicy_in: {word}\n" for word in ("REJECT", "ACCEPT"))
+
+    def arrives(card: int) -> bool:
+        packet = Packet(4, TCP, ip_address(OUTSIDE[4][0]), ip_address(INSIDE[4][0]), 1000, 22)
+        world.send(frame(datagram(packet, number := next(NUMBERS)), WORLD_MAC, MACS[card]))
+        return tag(number) in b"".join(received([links[card]]))
+
+    loading.load_cards(Texts(guests={100: rejects, 101: accepts}), cards)
+    assert not arrives(0) and arrives(1)
+    loading.load_cards(Texts(guests={100: accepts, 101: accepts}), cards)
+    assert arrives(0)
+
+    # The kernel refuses one guest's rules. That guest is blocked until its card goes.
+    files = Chooser().choose(Texts(guests={100: accepts, 101: accepts}), None, None)
+    parts = {}
+    for name, card in cards.items():
+        chains = card_chains(files.cluster, files.host, files.guests[card.vmid], card)
+        parts[name] = Part(card, nft.card_part(name, card.vmid, chains, files.cluster.options.log_ratelimit))
+    parts["tap100i0"].table.chains["tap100i0-IN"] += ("jump missing",)
+    (tables := Tables(loading.kernel)).load(Plan(cards=parts))
+    assert [*tables.refused] == [100] and not arrives(0) and arrives(1)
+    tables.load(Plan(cards={"tap100i1": parts["tap100i1"]}))
+    assert arrives(0) and "tap100i0" not in run("nft list ruleset")
 
 
 def migration() -> None:
@@ -501,6 +535,7 @@ async def daemon() -> None:
 
     from kvorum.container.lxc import cards
     from kvorum.core.guest_errors import GuestError
+    from kvorum.firewall import loader as loader_module
     from kvorum.firewall import packet_log, stored
     from kvorum.firewall.loader import Loader, State
     from kvorum.guests.container_config import Card as ContainerCard
@@ -508,6 +543,7 @@ async def daemon() -> None:
     async def soon(condition: Callable[[], object], what: str) -> None:
         await asyncio.to_thread(until, condition, what)
 
+    loader_module.LOOK_S = 3600  # only events may mend the tables
     assert LIBC.unshare(NEW_MOUNTS) == 0, os.strerror(ctypes.get_errno())
     run("mount --make-rprivate /; mount -t sysfs sysfs /sys")  # which then shows this namespace's bridge
     quiet_pair("eth0", "world", MACS[0])
@@ -531,7 +567,7 @@ async def daemon() -> None:
         assert abs(entry.time - time.time()) < 100
         try:
             await cards.create(loader, 100, "net0", card, print)
-            assert "veth100i0" in run(f"nft list map {nft.GUEST_TABLE} cards-IN")
+            assert "veth100i0" in run(f"nft list chain {nft.GUEST_TABLE} to-guests")
             print("filtered")
         except GuestError as error:
             assert "veth100i0" not in run("ip link") and loader.state is State.RUNNING

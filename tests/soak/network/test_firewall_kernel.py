@@ -56,3 +56,7 @@ def test_a_guest_forges_no_address_and_keeps_its_connections_on_another_node(rea
 def test_debians_nft_takes_the_rules_of_a_node_and_of_a_new_card(real_kernel: Vm, seed: int) -> None:
     output = real_kernel.python(SCRIPT.read_text(), "daemon", f"random_node:{seed}:20", timeout_s=2900)
     assert output.startswith("filtered\n")
+
+
+def test_neither_a_reject_nor_refused_rules_disturb_another_guest(real_kernel: Vm) -> None:
+    real_kernel.python(SCRIPT.read_text(), "rejections", timeout_s=900)

@@ -189,6 +189,17 @@ def test_groups_aliases_and_sets_are_added_renamed_and_removed(root: Page, clust
     ]  # fmt: skip
 
 
+def test_a_blocklist_is_shown_in_portions_and_can_be_searched(root: Page, cluster: ServedCluster) -> None:
+    members = "".join(f"10.{n >> 15}.{n >> 7 & 255}.{n % 128 * 2}\n" for n in range(70_000))
+    write(cluster, "cluster", f"[IPSET bad]\n{members}")
+    go_to(root, "#/datacenter/firewall")
+    root.get_by_role("button", name="bad", exact=True).click()
+    says(panel := root.get_by_role("region", name="Addresses of bad"), "10.0.0.198")
+    assert panel.locator("tbody tr").count() == 100
+    panel.get_by_role("searchbox").fill("10.2.30.254")
+    says(panel.locator("tbody"), "10.2.30.254")
+
+
 def test_a_change_that_locks_out_is_only_made_on_trial(root: Page, cluster: ServedCluster) -> None:
     before = ["[OPTIONS]", "enable: 1", "[RULES]", f"IN ACCEPT -source {served_cluster.CLIENT}"]
     write(cluster, "cluster", "\n".join([*before, ""]))

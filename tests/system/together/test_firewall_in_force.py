@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+import time
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -15,8 +17,11 @@ from kvorum.cli.output.firewall import status as status_text
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.firewall import load_problems
+from kvorum.firewall.document import Document
 from kvorum.firewall.loader import Loader
+from kvorum.firewall.model import MAX_GUEST_RULES
 from kvorum.interface import Identity
+from kvorum.storage import identities
 
 ON = "[OPTIONS]\nenable: 1\n"
 VM, CT = "/kvorum/nodes/n1/qemu/100/firewall", "/kvorum/nodes/n1/lxc/200/firewall"
@@ -152,3 +157,54 @@ async def test_the_command_asks_about_an_interface(three_nodes: ThreeNodes, monk
     question = {"from": "vm100", "source": "203.0.113.9", "dport": "80"}
     assert "depends on --iface" in await asyncio.to_thread(command.simulate, **question)
     assert (await asyncio.to_thread(command.simulate, iface="eth1", **question)).endswith("ACTION: ACCEPT")
+
+
+async def test_a_guest_sees_no_packets_of_a_former_guest_with_its_id(three_nodes: ThreeNodes) -> None:
+    await three_nodes.store.write("nodes/n1/qemu-server/100.conf", "memory: 32\n")
+    await three_nodes.store.write(identities.path(100), "1000\n")  # as a restore brings it back
+    created = int(three_nodes.store.read(identities.path(100)).mtime)
+    stamps = (time.strftime("%d/%b/%Y:%H:%M:%S", time.gmtime(created + offset)) for offset in (-1, 1))
+    lines = [f"100 6 tap100i0-IN {stamp} +0000 policy DROP: PROTO=TCP BY=policy" for stamp in stamps]
+    three_nodes["n1"].service(Loader).packets.append(lines)
+    own = await three_nodes.call("GET", "/nodes/n1/qemu/100/firewall/log", {"since": 1})
+    assert [row["t"] for row in own] == lines[1:]
+    assert [row["time"] for row in await three_nodes.call("GET", f"{VM}/packets")] == [created + 1]
+    assert len(await three_nodes.call("GET", "/nodes/n1/firewall/log")) == 2
+
+
+async def test_blocked_dhcp_is_a_warning_and_a_problem(three_nodes: ThreeNodes) -> None:
+    async def reports(base: str, **values: object) -> tuple[bool, bool]:
+        said, path = list[str](), f"{base.removeprefix('/kvorum')}/options"
+        await three_nodes.answer(Identity("root@pam"), "PUT", path, values, warnings=said)
+        await three_nodes["n1"].service(Loader).sync()
+        codes = [row["code"] for row in await three_nodes.call("POST", "/cluster/problems")]
+        return "blocks DHCP on net0" in "".join(said), "firewall-dhcp" in codes
+
+    await three_nodes.store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\n")
+    await three_nodes.store.write("nodes/n1/lxc/200.conf", "net0: name=eth0,firewall=1,ip=dhcp\n")
+    await three_nodes.call("PUT", "/cluster/firewall/options", {"enable": 1})
+    assert await reports(VM, enable=1) == (True, False)
+    assert await reports(VM, enable=1, dhcp=0) == (False, False)
+    assert await reports(CT, enable=1) == (True, True)
+    assert await reports(CT, dhcp=1) == (False, False)
+
+
+async def test_a_guests_rules_have_a_limit_and_no_file_is_parsed_in_the_event_loop(
+    three_nodes: ThreeNodes, monkeypatch
+) -> None:
+    threads, split = set(), Document.__init__
+    monkeypatch.setattr(Document, "__init__", lambda *all: threads.add(threading.get_ident()) or split(*all))
+    call, rules = three_nodes.call, "/nodes/n1/qemu/100/firewall/rules"
+    await three_nodes.store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\n")
+    await three_nodes.store.write("firewall/cluster.fw", "[group web]\n" + "IN DROP\n" * 50)
+    await three_nodes.store.write("firewall/100.fw", f"{ON}[RULES]\n" + "GROUP web\n" * 21)
+    for enable in (0, 1):
+        await call("PUT", "/cluster/firewall/options", {"enable": enable})
+        for path in (rules, f"{VM}/status", f"{VM}/explain", "/kvorum/nodes/n1/firewall/status"):
+            await call("GET", path)
+    await call("PUT", f"{rules}/0", {"comment": "an older file may stay as long as it is"})
+    await call("DELETE", f"{rules}/0")
+    with pytest.raises(Conflict, match=f"1001 enabled rules.*may have {MAX_GUEST_RULES}"):
+        await call("POST", rules, {"type": "in", "action": "DROP", "enable": 1})
+    await call("POST", "/cluster/problems")
+    assert threads and threading.get_ident() not in threads

@@ -9,9 +9,10 @@ from ipaddress import ip_address, ip_interface
 
 import pytest
 from memory_store import MemoryStore
+from msgspec import structs
 
 from kvorum.core.errors import Conflict
-from kvorum.firewall import needs, nft, packet_log
+from kvorum.firewall import dhcp, needs, nft, packet_log
 from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
 from kvorum.firewall.last_good import Chooser, Files, Texts
 from kvorum.firewall.lockout import Judge
@@ -19,6 +20,8 @@ from kvorum.firewall.model import TCP, UDP, Direction, RateLimit
 from kvorum.firewall.steps import Origin, Packet, Why
 from kvorum.firewall.stored import CONSENT_FILE, GIVEN
 from kvorum.firewall.values import network
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig
 
 IN, OUT = Direction.IN, Direction.OUT
 ON = "[OPTIONS]\nenable: 1\n"
@@ -77,7 +80,9 @@ def test_the_answer_names_the_rule_in_its_group_and_what_the_question_left_open(
     answer = guest_chains(chosen)[IN].explain(packet(IN, "203.0.113.3", 443))
     assert answer.step.origin == Origin(Why.RULE, "guest", 1, "web", 2, "IN Web(ACCEPT)")
     assert answer.depends_on == {"dest"}
-    assert nft.read_origin(nft.origin_word(answer.step.origin)) == replace(answer.step.origin, text="")
+    assert nft.read_origin(nft.origin_word(answer.step.origin)) == structs.replace(
+        answer.step.origin, text=""
+    )
 
 
 def test_a_broken_file_keeps_its_last_good_rules_and_never_opens_anything() -> None:
@@ -172,7 +177,7 @@ def test_a_change_touches_only_the_chains_and_sets_that_differ() -> None:
         line.split()[:2] for line in nft.script(old, tables("192.0.2.2", "IN SSH(ACCEPT)")).splitlines()
     ] == [
         ["flush", "set"],
-        ["add", "element"],
+        ["add", "set"],
         ["flush", "set"],
     ]
     changed = nft.script(old, tables("192.0.2.1", "IN DNS(ACCEPT)"))
@@ -244,3 +249,42 @@ def test_a_broken_rule_leaves_the_management_access_and_opens_nothing(line: str)
         *(("192.0.2.3", port) for port in (0, 21, 23, 5899, 6000, 8007, 65535)),
     ):  # fmt: skip
         assert at_node(f"{cluster}IN ACCEPT\n", IN, *question) == "DROP broken-rule"
+
+
+@pytest.mark.parametrize("length", [1, 2, 4, 5, 30])
+def test_lists_do_not_multiply_and_cards_share_their_sets(length: int) -> None:
+    def listed(form: str) -> str:
+        return ",".join(form.format(2 * n) for n in range(length))
+
+    lists = [f"-source {listed('10.0.0.{}')}", f"-dest {listed('10.1.0.{}')}"]
+    lists += [f"-sport {listed('1{}')}", f"-dport {listed('2{}')}"]
+    for count in range(1, 5):
+        chains = guest_chains(
+            files(guest=f"{ON}[RULES]\nIN DROP -p tcp -log info {' '.join(lists[-count:])}")
+        )
+        table = nft.guest_table([nft.card_part(f"tap100i{n}", 100, chains, RateLimit()) for n in range(3)])
+        assert sum("rule:guest:0" in rule for rule in table.chains["tap100i0-IN"]) <= (8 if count == 1 else 2)
+        assert sum(name.startswith("set") for name in table.sets) <= count
+
+
+@pytest.mark.parametrize(
+    ("addresses", "rest", "is_blocked"),
+    [
+        ("ip=dhcp", "", True),
+        ("ip6=dhcp", "[RULES]\nIN DHCPfwd(ACCEPT)", True),
+        ("ip=dhcp", "policy_in: ACCEPT\npolicy_out: DROP", True),
+        ("ip=dhcp", "policy_in: ACCEPT\nipfilter: 1", True),
+        ("ip=dhcp", "dhcp: 1", False),
+        ("ip=dhcp", "enable: 0", False),
+        ("ip=dhcp,ip6=dhcp", "policy_in: ACCEPT", False),
+        ("ip=dhcp", "[RULES]\nIN DHCPfwd(ACCEPT) -source 192.0.2.1", False),
+        ("ip=192.0.2.9/24,ip6=auto", "", False),
+    ],
+)
+def test_rules_that_stop_a_cards_dhcp_are_found(addresses: str, rest: str, is_blocked: bool) -> None:
+    chosen = files(guest=ON + rest)
+    for config in (
+        ContainerConfig.parse(100, f"net0: name=eth0,firewall=1,{addresses}\nnet1: name=eth1,ip=dhcp\n"),
+        VmConfig.parse(100, f"ipconfig0: {addresses}\nnet0: virtio,firewall=1\nnet1: virtio,firewall=1\n"),
+    ):
+        assert [*dhcp.blocked_cards(chosen.cluster, chosen.guests[100], config)] == ["net0"] * is_blocked

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import gc
 import ipaddress
 import random
-from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from kvorum.core import plain_text
+from kvorum.firewall import values
 from kvorum.firewall.macros import MACROS
 from kvorum.firewall.model import (
     Action,
@@ -221,3 +224,28 @@ def test_no_damage_to_a_file_raises() -> None:
         text = plain_text.decode(bytes(data))
         for problem in (*resolve_cluster(parse_cluster(text)).problems, *guest(text, text).problems):
             assert problem.cause.isprintable(), text
+
+
+@pytest.mark.parametrize(
+    "address", ["0.0.0.0", "10.200.249.255", "1.2.3.256", "1.2.3.04", "1.2.3", "0x1.2.3.4"]
+)
+def test_an_address_is_read_as_the_standard_library_reads_it(address: str) -> None:
+    for text in (address + end for end in ("", "/", "/0", "/08", "/9", "/31", "/32", "/33", "/255.0.0.0")):
+        try:
+            expected = ipaddress.ip_network(text, strict=False)
+        except ValueError:
+            with pytest.raises(ValueError, match="not an IP address"):
+                network(text)
+        else:
+            assert network(text).ends == (expected[0], expected[-1])
+
+
+def test_a_blocklist_is_parsed_once_and_gives_the_collector_no_work(monkeypatch) -> None:
+    members = "".join(f"10.7.{n % 100}.{n // 100 * 2}\n" for n in range(5000))
+    blocklist, tracked = f"[IPSET bad]\n{members}wrong!\n", len(gc.get_objects())
+    spans = resolve_cluster(parse_cluster(blocklist)).ipsets["bad"].spans
+    assert len(gc.get_objects()) - tracked < 2500 and len(spans) == 5000 and list(spans) == sorted(spans)
+    monkeypatch.setattr(values, "network", read := Mock(wraps=network))
+    changed = resolve_cluster(parse_cluster(f"[IPSET good]\n192.0.2.1\n{blocklist}"))
+    assert changed.ipsets["bad"].spans is spans and read.call_count == 1
+    assert [problem.line for problem in changed.problems] == [5004]

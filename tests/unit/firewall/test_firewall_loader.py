@@ -14,13 +14,15 @@ from msgspec.structs import replace
 from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.paths import Paths
+from kvorum.core.reconciler import Signal
 from kvorum.firewall import connections, load_problems, stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader, State
+from kvorum.firewall.model import MAX_GUEST_RULES
 from kvorum.firewall.plan import running_ports
 from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
-from kvorum.network.links.filter import Filtering, changing
+from kvorum.network.links.filter import Filtering, Port, changing
 from kvorum.network.links.tap import tap_port
 
 ON = "[OPTIONS]\nenable: 1\n"
@@ -53,7 +55,9 @@ class Node:
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Node:
+def node(tmp_path: Path, monkeypatch) -> Node:
+    for source in ("netfilter.changes", "needs.address_changes"):
+        monkeypatch.setattr(f"kvorum.firewall.{source}", Signal().watch)
     return Node(tmp_path)
 
 
@@ -199,3 +203,78 @@ async def test_a_nodes_rule_for_a_missing_interface_is_a_notice(node: Node) -> N
     await node.loader.sync()
     (found,) = await load_problems.find(node.loader, "n1")
     assert (found.code, found.severity, found.values["names"]) == ("firewall-no-interface", "notice", "eht0")
+
+
+def card(vmid: int, number: int = 0) -> Port:
+    return tap_port(vmid, f"net{number}", FILTERED.nic)
+
+
+def scripts(node: Node) -> str:
+    """Returns what the kernel has got since the last call."""
+    text = "".join(call.args[0] for call in node.kernel.load.call_args_list)
+    node.kernel.load.reset_mock()
+    return text
+
+
+@pytest.mark.parametrize("had_rules", [True, False])
+@pytest.mark.parametrize("rules", ["IN DROP -p tcp -dport 666\n", "GROUP long\n" * 501], ids=["nft", "limit"])
+async def test_a_guest_whose_rules_cannot_be_loaded_fails_alone(
+    node: Node, monkeypatch, rules: str, had_rules: bool
+) -> None:
+    def nft(script: str) -> dict[str, int]:
+        if "dport 666" in script:
+            raise KvorumError("nft: No memory")
+        return {}
+
+    node.kernel.load.side_effect = node.kernel.check.side_effect = nft
+    monkeypatch.setattr("socket.if_nameindex", lambda: [(n, f"tap{n}i0") for n in (100, 101)])
+    await node.switch_on()
+    await node.store.write("firewall/cluster.fw", f"{ON}[group long]\n" + "IN DROP\n" * 500)
+    await node.store.write("firewall/101.fw", ON * had_rules)
+    for vmid in (100, 101):
+        await node.loader.admit(card(vmid))
+    await node.store.write("firewall/101.fw", f"{ON}[RULES]\n{rules}")
+    await node.store.write("firewall/100.fw", f"{ON}[RULES]\nIN DROP -p tcp -dport 1000\n")
+    await node.store.write("nodes/n1/host.fw", "[RULES]\nIN DROP -p tcp -dport 2000\n")
+    await node.loader.sync()
+    assert "dport 1000" in node.script and "delete table" not in node.script
+    assert "tap101i0" not in node.script if had_rules else "tap101i0-OUT drop" in node.script
+    assert "dport 2000" in scripts(node) and node.loader.state is State.RUNNING
+    (problem,) = await load_problems.find(node.loader, "n1")
+    assert problem.code == f"firewall-guest-{'outdated' if had_rules else 'blocked'}"
+    assert problem.values["vmid"] == 101 and not node.loader.enforces(card(101))
+
+    await node.loader.admit(card(100, 1))
+    assert "dport 666" not in scripts(node), "the others don't wait for another try"
+    with pytest.raises(GuestError, match="rules of guest 101 can't be loaded"):
+        await node.loader.admit(card(101))
+    await node.store.write("firewall/101.fw", f"{ON}[RULES]\nIN DROP -p tcp -dport 3000\n")
+    await node.loader.sync()
+    assert "dport 3000" in node.script and await node.problems() == []
+
+
+async def test_the_nodes_rules_load_although_the_guests_table_fails(node: Node) -> None:
+    def nft(script: str) -> dict[str, int]:
+        if "bridge" in script:
+            raise KvorumError("nft: No memory")
+        return {}
+
+    node.kernel.load.side_effect = node.kernel.check.side_effect = nft
+    await node.switch_on()
+    with pytest.raises(GuestError):
+        await node.loader.admit(FILTERED)
+    assert "host-IN" in await node.loader.counters(None) and await node.problems() == ["firewall-not-loaded"]
+
+
+async def test_a_file_past_the_limit_loads_card_by_card_after_the_others(node: Node) -> None:
+    await node.switch_on()
+    for number in range(3):
+        await node.loader.admit(card(101, number))
+    await node.store.write("firewall/101.fw", f"{ON}[RULES]\n" + "IN DROP\n" * (MAX_GUEST_RULES + 1))
+    await node.loader.admit(FILTERED)
+    assert "tap101" not in scripts(node)
+    await node.loader.admit(card(101, 2))
+    assert scripts(node).count(last := f"rule:guest:{MAX_GUEST_RULES}") == 1
+    async with node.loader.running():
+        await until(lambda: node.kernel.load.call_count == 2)
+    assert [call.args[0].count(last) for call in node.kernel.load.call_args_list] == [1, 1]

@@ -52,7 +52,8 @@ class Cluster:
         return {section.id: section.options for section in sections.parse(self.text(path))}
 
     def errors(self) -> dict[str, list[str]]:
-        found = FileChecks(self.store, CLUSTER_FILES).of_this_node()
+        checks, paths = FileChecks(self.store, CLUSTER_FILES), CLUSTER_FILES.checked_paths(self.store)
+        found = {path: problems for path in paths if (problems := checks.problems(path))}
         return {path: [*map(str, each)] for path, each in found.items() if path not in WITH_OLD_RULES}
 
     def grants(self) -> set[tuple[str, str, str]]:

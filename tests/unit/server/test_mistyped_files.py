@@ -393,7 +393,7 @@ async def test_a_mistyped_template_is_reported(
     name: str, text: str, expected: str, store: MemoryStore
 ) -> None:
     await store.write(path := TEMPLATES.format(name=name), text)
-    problems = FileChecks(store, CLUSTER_FILES).of_this_node().get(path, ())
+    problems = (await FileChecks(store, CLUSTER_FILES).of_this_node()).get(path, ())
     assert [str(problem)[: len(expected)] for problem in problems] == [expected] * bool(expected)
 
 

@@ -1986,6 +1986,7 @@ export interface Answers {
       "outdated-files": Array<string>;
       "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;
+      "refused-guests"?: Array<{ vmid: number; cause: string; blocked: 0 | 1 }>;
       "local-network"?: string;
       networks: Array<string>;
       peers: Array<string>;
@@ -2002,6 +2003,7 @@ export interface Answers {
       "outdated-files": Array<string>;
       "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;
+      "refused-guests"?: Array<{ vmid: number; cause: string; blocked: 0 | 1 }>;
       "local-network"?: string;
       networks: Array<string>;
       peers: Array<string>;
@@ -2148,6 +2150,7 @@ export interface Answers {
       cluster: "on" | "off" | "unconfirmed";
       enabled: 0 | 1;
       cards: Array<{ key: string; filter: "on" | "off" | "no-bridge" | "no-kernel" }>;
+      "refused-guests"?: Array<{ vmid: number; cause: string; blocked: 0 | 1 }>;
       "outdated-files": Array<string>;
     };
   };
@@ -2227,6 +2230,7 @@ export interface Answers {
       cluster: "on" | "off" | "unconfirmed";
       enabled: 0 | 1;
       cards: Array<{ key: string; filter: "on" | "off" | "no-bridge" | "no-kernel" }>;
+      "refused-guests"?: Array<{ vmid: number; cause: string; blocked: 0 | 1 }>;
       "outdated-files": Array<string>;
     };
   };

@@ -24,6 +24,8 @@ test.each<[Partial<GuestStatus>, string, string]>([
   [{ cards: [{ key: "net0", filter: "no-kernel" }] }, "open", "kernel can't filter net0"],
   [{ cards: [...FILTERED.cards, { key: "net1", filter: "no-bridge" }] }, "partly", "net1 can't be filtered"],
   [{ "outdated-files": ["firewall/100.fw"] }, "filtered", "not the one shown here"],
+  [{ "refused-guests": [{ vmid: 100, cause: "full", blocked: 1 }] }, "unknown", "100 has no network"],
+  [{ "refused-guests": [{ vmid: 100, cause: "full", blocked: 0 }] }, "unknown", "keeps its earlier rules"],
 ])("a guest with %j is %s", (status, result, reason) => {
   const judgement = judgeGuest({ ...FILTERED, ...status }, "n1", f);
   expect(judgement.result).toBe(result);

@@ -24,6 +24,10 @@ type Switch = GuestStatus["cluster"];
 
 const clusterSentence = (cluster: Switch, f: FirewallText) =>
   cluster === "on" ? [] : [f.status.cluster[cluster]];
+const refusals = (status: NodeStatus | GuestStatus, f: FirewallText) =>
+  (status["refused-guests"] ?? []).map(({ vmid, cause, blocked }) =>
+    f.status[blocked ? "blocked" : "kept"](vmid, cause),
+  );
 const isUnknown = (state: NodeState) => state === "offline" || state === "silent";
 
 /** Judges the own traffic of some nodes. `cluster` is the datacenter's switch. */
@@ -50,6 +54,7 @@ export function judgeNodes(reports: readonly NodeReport[], cluster: Switch, f: F
   sentences.push(
     ...new Set(statuses.flatMap(({ error }) => error ?? [])),
     ...[...new Set(statuses.flatMap((status) => status["outdated-files"]))].map(f.status.outdated),
+    ...statuses.flatMap((status) => refusals(status, f)),
     ...(unfiltered.length > 0 ? [f.status.unfiltered(unfiltered.join(", "))] : []),
   );
   if (kinds.includes("running")) return { result: kinds.length === 1 ? "filtered" : "partly", sentences };
@@ -68,8 +73,10 @@ export function judgeGuest(status: GuestStatus, node: string, f: FirewallText): 
   const about = (filter: keyof FirewallText["status"]["cards"]) =>
     keys(filter) ? [f.status.cards[filter](keys(filter))] : [];
   const isSwitchedOn = cluster === "on" && enabled && keys("on") !== "";
-  const isInForce = isSwitchedOn && state === "running";
+  const refused = refusals(status, f);
+  const isInForce = isSwitchedOn && state === "running" && refused.length === 0;
   const sentences = [
+    ...refused,
     ...(isInForce ? about("on") : []),
     ...clusterSentence(cluster, f),
     ...(enabled ? [] : [f.status.guestOff]),
@@ -82,7 +89,7 @@ export function judgeGuest(status: GuestStatus, node: string, f: FirewallText): 
   ];
   if (isInForce)
     return { result: cards.every(({ filter }) => filter === "on") ? "filtered" : "partly", sentences };
-  return { result: state === "failed" ? "unknown" : "open", sentences };
+  return { result: state === "failed" || refused.length > 0 ? "unknown" : "open", sentences };
 }
 
 /** Returns whether a step comes from the line `pos` of a file's rules. */

@@ -214,6 +214,10 @@ export const deErrors: ErrorText = {
     "firewall-name-in-use": "{name} wird in {file} verwendet. Ändern Sie das zuerst.",
     "firewall-stays-off":
       "Die Firewall bleibt aus, weil der Fehler in Zeile {line} von {file} Sie aussperren könnte.",
+    "firewall-too-many-rules":
+      "Mit seinen Sicherheitsgruppen hätte der Gast {count} aktive Regeln, erlaubt sind {limit}. Fassen Sie Adressen in einem IP-Set zusammen, oder entfernen Sie Regeln.",
+    "firewall-blocks-dhcp":
+      "Die Firewall sperrt DHCP auf {cards}. Bezieht der Gast so seine Adresse, erlauben Sie DHCP in den Optionen der Firewall.",
     "firewall-file-strict":
       "{file} hat einen Fehler in Zeile {line}. Beheben Sie ihn: Auf einem Knoten ohne frühere fehlerfreie Regeln kann er Verkehr sperren.",
     "firewall-file-broken":

@@ -50,6 +50,10 @@ export const deFirewall: FirewallText = {
     },
     guestOff: "Die Firewall des Gasts ist aus.",
     noCards: "Der Gast hat keine Netzwerkkarte.",
+    blocked: (vmid, cause) =>
+      `Gast ${vmid} hat kein Netzwerk, weil sich seine Regeln nicht laden lassen: ${cause}.`,
+    kept: (vmid, cause) =>
+      `Gast ${vmid} behält seine bisherigen Regeln, weil sich die neuesten nicht laden lassen: ${cause}.`,
     outdated: (file) =>
       `${file} enthält einen Fehler. Daher gilt die letzte fehlerfreie Fassung, nicht die hier gezeigte.`,
     unfiltered: (guests) => `Diese Gäste kann der Kernel nicht filtern: ${guests}.`,

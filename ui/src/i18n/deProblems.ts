@@ -241,6 +241,12 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die Firewall ist auf Knoten {node} gestoppt. Der Knoten und seine Gäste werden nicht gefiltert.|Führen Sie auf {node} 'pve-firewall start' aus.",
     "firewall-not-loaded":
       "Knoten {node} kann die neuesten Firewall-Regeln nicht laden und behält die bisherigen: {cause}|'pve-firewall compile' auf {node} zeigt die Regeln. Der Knoten versucht es von selbst erneut.",
+    "firewall-guest-blocked":
+      "Gast {vmid} hat kein Netzwerk, weil Knoten {node} seine Firewall-Regeln nicht laden kann: {cause}|Ändern oder entfernen Sie Regeln des Gasts.",
+    "firewall-guest-outdated":
+      "Gast {vmid} behält seine bisherigen Firewall-Regeln, weil Knoten {node} die neuesten nicht laden kann: {cause}|Ändern oder entfernen Sie Regeln des Gasts.",
+    "firewall-dhcp":
+      "Gast {vmid} erhält auf {cards} keine Adresse, weil seine Firewall DHCP sperrt.|Erlauben Sie DHCP in den Optionen seiner Firewall.",
     "firewall-kernel":
       "Gast {vmid} läuft ungefiltert, weil der Kernel von Knoten {node} auf einer Bridge keine Verbindungen verfolgen kann.|Starten Sie {node} mit Debians Kernel, oder verschieben Sie den Gast auf einen anderen Knoten.",
     "firewall-old-nodes":

@@ -172,6 +172,10 @@ export const enErrors = {
     "firewall-name-in-use": "{name} is used in {file}. Change that first.",
     "firewall-stays-off":
       "The firewall stays off, because the error in line {line} of {file} could lock you out.",
+    "firewall-too-many-rules":
+      "With its security groups, the guest would have {count} enabled rules, and may have {limit}. Put addresses into an IP set, or remove rules.",
+    "firewall-blocks-dhcp":
+      "The firewall blocks DHCP on {cards}. If the guest gets its address that way, allow DHCP in the firewall's options.",
     "firewall-file-strict":
       "{file} has an error in line {line}. Mend it: on a node without last good rules, it may block traffic.",
     "firewall-file-broken":

@@ -40,6 +40,10 @@ export const enFirewall = {
     },
     guestOff: "The guest's firewall is off.",
     noCards: "The guest has no network card.",
+    blocked: (vmid: number, cause: string) =>
+      `Guest ${vmid} has no network, because its rules can't be loaded: ${cause}.`,
+    kept: (vmid: number, cause: string) =>
+      `Guest ${vmid} keeps its earlier rules, because the newest can't be loaded: ${cause}.`,
     outdated: (file: string) =>
       `${file} has an error, so its last good version applies, and not the one shown here.`,
     unfiltered: (guests: string) => `The kernel can't filter these guests: ${guests}.`,

@@ -60,6 +60,7 @@ export const enProblems = {
     "certificate-expires": "|Install a new one, or let the node get its certificates by ACME.",
     "link-down":
       "|Check the cable, switch and addresses of this link, and that the firewalls allow UDP ports 5405 to 5412.",
+    "firewall-dhcp": "|Allow DHCP in the options of the guest's firewall.",
     "link-loss": "|Check the cable, switch and load of this link.",
     "link-slow": "|Keep backups and migrations off this network.",
     "check-failed": "|Look for the cause in the node's journal.",

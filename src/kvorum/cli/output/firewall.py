@@ -50,7 +50,8 @@ def status(answer: object, presentation: Presentation) -> str:
     """Format ``pve-firewall status``. Scripts read its first line."""
     row = cast("Mapping[str, Any]", answer)
     service = "stopped" if row["stopped"] or row["state"] == "unavailable" else "running"
-    pending = " (pending changes)" if row["state"] == "failed" or row["outdated-files"] else ""
+    is_behind = row["state"] == "failed" or row["outdated-files"] or "refused-guests" in row
+    pending = " (pending changes)" if is_behind else ""
     lines = [f"Status: {'disabled' if row['state'] == 'off' else 'enabled'}/{service}{pending}"]
     lines += [f"The newest rules can't be loaded: {row['error']}"] if "error" in row else []
     lines += [f"{path} has an error, so its last good version counts." for path in row["outdated-files"]]
@@ -61,4 +62,7 @@ def status(answer: object, presentation: Presentation) -> str:
     lines += [
         f"Guest {vmid} runs unfiltered: the kernel can't filter it." for vmid in row["unfiltered-guests"]
     ]
+    for each in row.get("refused-guests", ()):
+        effect = "has no network" if each["blocked"] else "keeps its earlier rules"
+        lines.append(f"Guest {each['vmid']} {effect}, because its rules can't be loaded: {each['cause']}")
     return "\n".join(lines)

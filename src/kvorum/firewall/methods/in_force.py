@@ -5,21 +5,24 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict, cast
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.firewall import nft, packet_log, stored, values
 from kvorum.firewall.chains import card_chains, node_chains
 from kvorum.firewall.document import Level
+from kvorum.firewall.large_files import in_worker, queue
 from kvorum.firewall.model import CLUSTER_FILE, ICMP, ICMPV6, PORT_PROTOCOLS, Direction
 from kvorum.firewall.steps import Chain, Origin, Packet
 from kvorum.guests.registry import Registry
 from kvorum.interface import (
     Command,
     Context,
+    Encoded,
     NodeName,
     NodeOnly,
     Page,
@@ -31,6 +34,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.formats import IpAddress
 from kvorum.operations.parameters import GuestPath
+from kvorum.storage import identities
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
@@ -71,6 +75,16 @@ FirewallAnswer = TypedDict(
         "enforced": bool,
     },
 )
+
+
+class RefusedGuest(TypedDict):
+    """A guest whose rules can't be loaded. Unless it is ``blocked``, it keeps its earlier rules."""
+
+    vmid: int
+    cause: str
+    blocked: bool
+
+
 FirewallStatus = TypedDict(
     "FirewallStatus",
     {
@@ -82,6 +96,7 @@ FirewallStatus = TypedDict(
         "outdated-files": list[str],
         "strict-files": NotRequired[list[str]],
         "unfiltered-guests": list[int],
+        "refused-guests": NotRequired[list[RefusedGuest]],
         "local-network": NotRequired[str],
         "networks": list[str],
         "peers": list[str],
@@ -102,6 +117,7 @@ GuestFirewallStatus = TypedDict(
         "cluster": Literal["on", "off", "unconfirmed"],
         "enabled": bool,
         "cards": list[FirewallCard],
+        "refused-guests": NotRequired[list[RefusedGuest]],
         "outdated-files": list[str],
     },
 )
@@ -214,13 +230,20 @@ async def status(ctx: Context, p: NodePath) -> FirewallStatus:
     row["networks"], row["peers"] = list(map(str, found.needs.networks)), list(map(str, found.needs.peers))
     if ctx.allowed("/", "Sys.Audit"):
         row["servers"] = list(map(str, found.needs.servers))
-    if network := loader.local_network(found):
+    if network := await in_worker(lambda: loader.local_network(found)):
         row["local-network"] = str(network)
     if loader.files and (strict := loader.files.strict):
         row["strict-files"] = list(strict)
     if loader.error:
         row["error"] = loader.error
+    if refused := [each for each in _refused(loader) if ctx.allowed(f"/vms/{each['vmid']}", "VM.Audit")]:
+        row["refused-guests"] = refused
     return row
+
+
+def _refused(loader: Loader) -> list[RefusedGuest]:
+    found = loader.refused_guests().items()
+    return [{"vmid": vmid, "cause": cause, "blocked": is_blocked} for vmid, (cause, is_blocked) in found]
 
 
 async def guest_status(ctx: Context, p: GuestPath) -> GuestFirewallStatus:
@@ -228,15 +251,20 @@ async def guest_status(ctx: Context, p: GuestPath) -> GuestFirewallStatus:
     loader, read, own = _loader(ctx), stored.reader(ctx.store), stored.Target(Level.GUEST, str(p.vmid))
     await loader.sync()
     files = loader.files
-    guest = (files.guests.get(p.vmid) if files else None) or own.resolved(read)
-    is_waiting = stored.enables(read(CLUSTER_FILE)) and not stored.is_armed(ctx.store)
-    return {
+    guest = await in_worker(lambda: (files.guests.get(p.vmid) if files else None) or own.resolved(read))
+    is_waiting = not stored.is_armed(ctx.store) and await in_worker(
+        lambda: stored.enables(read(CLUSTER_FILE))
+    )
+    row: GuestFirewallStatus = {
         "state": loader.state.value,
         "cluster": "on" if files else "unconfirmed" if is_waiting else "off",
         "enabled": guest.options.enable,
         "cards": [_card(loader, port) for port in _ports(ctx, p.vmid)[1]],
         "outdated-files": [path for path in (CLUSTER_FILE, own.path) if files and path in files.outdated],
     }
+    if refused := [each for each in _refused(loader) if each["vmid"] == p.vmid]:
+        row["refused-guests"] = refused
+    return row
 
 
 def _card(loader: Loader, port: Port) -> FirewallCard:
@@ -244,7 +272,7 @@ def _card(loader: Loader, port: Port) -> FirewallCard:
         return {"key": port.key, "filter": "off"}
     if port.nic.bridge is None and port.name.startswith("tap"):
         return {"key": port.key, "filter": "no-bridge"}
-    lacks_kernel = loader.enforces(None) and not loader.enforces(port)
+    lacks_kernel = loader.enforces(None) and not loader.filtering().tracks_bridges
     return {"key": port.key, "filter": "no-kernel" if lacks_kernel else "on"}
 
 
@@ -263,7 +291,7 @@ async def compiled(ctx: Context, p: NodePath) -> str:
     loader = _loader(ctx)
     ctx.require("/vms", "VM.Audit")
     await loader.sync()
-    return await asyncio.to_thread(lambda: nft.script({}, loader.plan.tables())) or "# The firewall is off.\n"
+    return await in_worker(lambda: nft.script({}, loader.plan.tables())) or "# The firewall is off.\n"
 
 
 @_on_node("POST", f"{_NODE}/connections", NodeOnly())
@@ -279,10 +307,10 @@ async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
     await loader.sync()
     if (files := loader.files) is None:
         return _unfiltered("off-cluster")
-    chains = node_chains(files.cluster, files.host, loader.needs)
+    chains = await in_worker(lambda: node_chains(files.cluster, files.host, loader.needs))
     if (chain := chains.get(Direction(p.direction))) is None:
         return _unfiltered("no-rules" if chains else "off-node")
-    return _answer(ctx, chain, packet, loader.enforces(None))
+    return await _answer(ctx, chain, packet, loader.enforces(None))
 
 
 async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
@@ -300,8 +328,11 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
     elif port is None or not port.has_firewall:
         answer = _unfiltered("off-card")
     else:
-        chain = card_chains(files.cluster, files.host, guest, card_of(port))[Direction(p.direction)]
-        answer = _answer(ctx, chain, packet, loader.enforces(port))
+        try:
+            chains = await in_worker(lambda: card_chains(files.cluster, files.host, guest, card_of(port)))
+        except ValueError as error:
+            raise KvorumError(f"the firewall rules of guest {p.vmid} can't be loaded: {error}") from None
+        answer = await _answer(ctx, chains[Direction(p.direction)], packet, loader.enforces(port))
     if port is not None:
         answer["card"] = port.key
     return answer
@@ -366,8 +397,8 @@ def _unfiltered(why: Reason) -> FirewallAnswer:
     return {"action": "ACCEPT", "by": {"why": why}, "depends-on": [], "enforced": True}
 
 
-def _answer(ctx: Context, chain: Chain, packet: Packet, is_enforced: bool) -> FirewallAnswer:
-    answer = chain.explain(packet)
+async def _answer(ctx: Context, chain: Chain, packet: Packet, is_enforced: bool) -> FirewallAnswer:
+    answer = await in_worker(lambda: chain.explain(packet))
     by, origin = _origin(answer.step.origin), answer.step.origin
     is_clusters = origin.file == "cluster" or origin.group
     if origin.text and (not is_clusters or ctx.allowed("/", "Sys.Audit")):
@@ -383,15 +414,17 @@ def _origin(origin: Origin) -> FirewallOrigin:
 
 
 @_on_node("GET", f"{_NODE}/hits", _AUDIT)
-async def node_hits(ctx: Context, p: NodePath) -> list[FirewallHits]:
+async def node_hits(ctx: Context, p: NodePath) -> Encoded[list[FirewallHits]]:
     """Count the packets that each of a node's rules has decided since the rules last changed."""
-    return _hits([await _loader(ctx).counters(None)])
+    counted = [await _loader(ctx).counters(None)]
+    return await in_worker(lambda: Encoded.each(_hits(counted)))
 
 
-async def guest_hits(ctx: Context, p: GuestPath) -> list[FirewallHits]:
+async def guest_hits(ctx: Context, p: GuestPath) -> Encoded[list[FirewallHits]]:
     """Count the packets that each rule of a GUEST has decided on this node since its rules last changed."""
     loader = _loader(ctx)
-    return _hits([await loader.counters(port) for port in loader.ports(p.vmid)])
+    counted = [await loader.counters(port) for port in loader.ports(p.vmid)]
+    return await in_worker(lambda: Encoded.each(_hits(counted)))
 
 
 def _hits(counted: list[dict[str, dict[str, tuple[int, int]]]]) -> list[FirewallHits]:
@@ -412,19 +445,27 @@ def _way(chain: str) -> Way:
 @_on_node("GET", "/nodes/{node}/firewall/log", _SYSLOG)
 async def node_log(ctx: Context, p: LogQuery) -> Page[FirewallLine]:
     """Get a page of the lines that the firewall has logged for a node and its guests, oldest first."""
-    return await asyncio.to_thread(_lines, _loader(ctx).packets, None, p)
+    return await in_worker(partial(_lines, _loader(ctx).packets, None, 0, p))
 
 
 async def guest_log(ctx: Context, p: GuestLogQuery) -> Page[FirewallLine]:
     """Get a page of the lines that this node's firewall has logged for a GUEST, oldest first."""
-    return await asyncio.to_thread(_lines, _loader(ctx).packets, p.vmid, p)
+    return await in_worker(partial(_lines, _loader(ctx).packets, p.vmid, _created(ctx, p.vmid), p))
 
 
-def _lines(log: packet_log.PacketLog, vmid: int | None, p: LogQuery) -> Page[FirewallLine]:
-    lines = log.lines(vmid)
-    if p.since or p.until:
-        entries = filter(None, map(packet_log.read_line, lines))
-        lines = [each.line for each in entries if (p.since or 0) <= each.time <= (p.until or each.time)]
+def _created(ctx: Context, vmid: int) -> float:
+    """Returns a time from which on the id was this guest's. Earlier lines may be another tenant's.
+
+    A restored guest has its former identity, so only the time of the identity's file tells that.
+    """
+    return file.mtime if (file := ctx.store.read(identities.path(vmid))) else 0
+
+
+def _lines(log: packet_log.PacketLog, vmid: int | None, created: float, p: LogQuery) -> Page[FirewallLine]:
+    if (since := max(created, p.since or 0)) or p.until:
+        lines = [each.line for each in log.entries(vmid, since) if each.time <= (p.until or each.time)]
+    else:
+        lines = log.lines(vmid)
     page = lines[p.start : p.start + min(p.limit or MAX_ROWS, MAX_ROWS)]
     return Page([{"n": number, "t": text} for number, text in enumerate(page, p.start + 1)], len(lines))
 
@@ -432,17 +473,17 @@ def _lines(log: packet_log.PacketLog, vmid: int | None, p: LogQuery) -> Page[Fir
 @_on_node("GET", f"{_NODE}/packets", _SYSLOG)
 async def node_packets(ctx: Context, p: PacketQuery) -> list[FirewallPacket]:
     """List the packets that a node's own rules have logged, newest first."""
-    return await asyncio.to_thread(_packets, _loader(ctx).packets, 0, p.limit)
+    return await in_worker(partial(_packets, _loader(ctx).packets, 0, 0, p.limit))
 
 
 async def guest_packets(ctx: Context, p: GuestPacketQuery) -> list[FirewallPacket]:
     """List the packets that the rules of a GUEST have logged on this node, newest first."""
-    return await asyncio.to_thread(_packets, _loader(ctx).packets, p.vmid, p.limit)
+    return await in_worker(partial(_packets, _loader(ctx).packets, p.vmid, _created(ctx, p.vmid), p.limit))
 
 
-def _packets(log: packet_log.PacketLog, vmid: int, limit: int) -> list[FirewallPacket]:
+def _packets(log: packet_log.PacketLog, vmid: int, created: float, limit: int) -> list[FirewallPacket]:
     rows = []
-    for entry in filter(None, map(packet_log.read_line, reversed(log.lines(vmid)[-limit:]))):
+    for entry in log.entries(vmid, created, limit):
         details = entry.details
         row: dict[str, object] = {"time": entry.time, "direction": _way(entry.chain), "action": entry.action}
         row |= {"by": _origin(entry.origin), "proto": details.get("PROTO", "").lower()}
@@ -453,7 +494,7 @@ def _packets(log: packet_log.PacketLog, vmid: int, limit: int) -> list[FirewallP
         if vmid:
             row["card"] = f"net{entry.chain.partition('-')[0].rpartition('i')[2]}"
         rows.append(cast("FirewallPacket", row))
-    return rows
+    return rows[::-1]
 
 
 def _declare(
@@ -461,7 +502,8 @@ def _declare(
 ) -> None:
     async def handler(ctx: Context, p: GuestPath) -> object:
         Registry(ctx.store).check_type(p.vmid, type)
-        return await work(ctx, p)
+        async with queue(ctx.store.node, p.vmid):
+            return await work(ctx, p)
 
     handler.__name__, handler.__annotations__ = work.__name__, work.__annotations__
     handler.__doc__ = (work.__doc__ or "").replace("GUEST", type.noun)

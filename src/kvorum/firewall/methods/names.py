@@ -97,7 +97,7 @@ class ReferenceFilter(Parameters):
 
 
 @at(WITH_NAMES, "GET", "/refs")
-async def list_references(call: Call, p: ReferenceFilter) -> list[ReferenceRow]:
+def list_references(call: Call, p: ReferenceFilter) -> list[ReferenceRow]:
     """List the IP sets and aliases that the firewall rules of {owner} may use."""
     files = dict.fromkeys((stored.CLUSTER, call.target))
     found = (row for file in files for row in rows.references(file.document(call.read)))
@@ -105,13 +105,13 @@ async def list_references(call: Call, p: ReferenceFilter) -> list[ReferenceRow]:
 
 
 @at(WITH_NAMES, "GET", "/aliases")
-async def list_aliases(call: Call, p: NoParameters) -> list[AliasRow]:
+def list_aliases(call: Call, p: NoParameters) -> list[AliasRow]:
     """List the firewall's aliases of {owner}."""
     return rows.aliases(call.document, call.target.resolved(call.read).problems)
 
 
 @at(WITH_NAMES, "GET", "/aliases/{name}")
-async def get_alias(call: Call, p: AliasPath) -> AliasRow:
+def get_alias(call: Call, p: AliasPath) -> AliasRow:
     """Get an alias of {owner}."""
     index = (file := call.document).entries(Part.ALIASES).index(edits.alias_lines(file, p.name)[0])
     return rows.aliases(file, call.target.resolved(call.read).problems)[index]
@@ -166,7 +166,7 @@ async def _remove_section(call: Call, part: Part, name: str, *, force: bool = Fa
 
 
 @at(WITH_NAMES, "GET", "/ipset")
-async def list_sets(call: Call, p: NoParameters) -> list[SetRow]:
+def list_sets(call: Call, p: NoParameters) -> list[SetRow]:
     """List the firewall's IP sets of {owner}."""
     return rows.ipsets(call.document)
 
@@ -198,13 +198,13 @@ async def remove_set(call: Call, p: RemovedSet) -> None:
 
 
 @at(WITH_NAMES, "GET", "/ipset/{name}")
-async def list_members(call: Call, p: SetPath) -> list[MemberRow]:
+def list_members(call: Call, p: SetPath) -> list[MemberRow]:
     """List the members of an IP set of {owner}."""
     return rows.members(call.document, p.name, call.target.resolved(call.read).problems)
 
 
 @at(WITH_NAMES, "GET", "/ipset/{name}/{cidr}")
-async def get_member(call: Call, p: MemberPath) -> MemberRow:
+def get_member(call: Call, p: MemberPath) -> MemberRow:
     """Get a member of an IP set of {owner}."""
     entry = edits.member_lines(file := call.document, p.name, p.cidr)[0]
     index = file.entries(Part.IPSET, p.name).index(entry)
@@ -229,7 +229,7 @@ async def change_member(call: Call, p: ChangedMember) -> None:
 
     def new_text(file: Document, names: Names) -> str:
         old = edits.member_lines(file, p.name, p.cidr, p.digest)
-        line = edits.member_line(names, member_fields(old[0])[0], p.nomatch, p.comment or "")
+        line = edits.member_line(names, member_fields(old[0].content)[0], p.nomatch, p.comment or "")
         return edits.replaced(file, old, line)
 
     await call.change(new_text)
@@ -244,7 +244,7 @@ async def remove_member(call: Call, p: RemovedMember) -> None:
 
 
 @at([CLUSTER], "GET", "/groups", LoggedIn())
-async def list_groups(call: Call, p: NoParameters) -> list[GroupRow]:
+def list_groups(call: Call, p: NoParameters) -> list[GroupRow]:
     """List the firewall's security groups."""
     return rows.groups(call.document)
 

@@ -7,11 +7,14 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.plain_text import stripped
-from kvorum.firewall import edits, options, rows, stored
+from kvorum.firewall import dhcp, edits, options, rows, stored
 from kvorum.firewall.changes import refuse_enabling_errors
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.methods.places import CLUSTER, GUESTS, HOST, Call, WithDigest, at
-from kvorum.firewall.model import LogLevel
+from kvorum.firewall.model import GuestFirewall, LogLevel
+from kvorum.guests.configs import parse_config
 from kvorum.interface import Boolean, Fields, NoParameters, TextList
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.store.edits import Edit
@@ -121,7 +124,7 @@ async def _set(call: Call, p: _Changes, then: Callable[[Edit], None] = lambda ed
 
 
 @at([CLUSTER], "GET", "/options")
-async def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
+def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
     """Get the firewall's options of the cluster."""
     row = _row(call)
     return (
@@ -145,7 +148,7 @@ async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
 
 
 @at([HOST], "GET", "/options")
-async def get_host_options(call: Call, p: NoParameters) -> HostRow:
+def get_host_options(call: Call, p: NoParameters) -> HostRow:
     """Get the firewall's options of a node."""
     return _row(call)
 
@@ -157,7 +160,7 @@ async def set_host_options(call: Call, p: HostChanges) -> None:
 
 
 @at(GUESTS, "GET", "/options")
-async def get_guest_options(call: Call, p: NoParameters) -> GuestRow:
+def get_guest_options(call: Call, p: NoParameters) -> GuestRow:
     """Get the firewall's options of {owner}."""
     return _row(call)
 
@@ -166,3 +169,20 @@ async def get_guest_options(call: Call, p: NoParameters) -> GuestRow:
 async def set_guest_options(call: Call, p: GuestChanges) -> None:
     """Set the firewall's options of {owner}."""
     await _set(call, p)
+    config = call.ctx.store.read(call.ctx.store.guests().get(call.target.owner, ""))
+
+    def blocked() -> str:
+        guest = call.target.resolved(call.read)
+        if config is None or not isinstance(guest, GuestFirewall):
+            return ""
+        parsed = parse_config(int(call.target.owner), config.text, config.path, config.version)
+        is_undecided = bool(p.enable) and "dhcp" not in options.read(call.document)[0]
+        return ", ".join(
+            dhcp.blocked_cards(stored.cluster(call.read), guest, parsed, or_unknown=is_undecided)
+        )
+
+    if cards := await in_worker(blocked):
+        message = (
+            f"the firewall blocks DHCP on {cards}; if the guest gets its address that way, set 'dhcp' to 1"
+        )
+        call.ctx.warnings.append(CodedWarning(message, ErrorCode.FIREWALL_BLOCKS_DHCP.cause(cards=cards)))

@@ -1,17 +1,18 @@
 """Declares one function as an API method of the cluster, of nodes, of VMs and of containers.
 
     @at(ALL, "GET", "/rules")
-    async def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
+    def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
         '''List the firewall rules of {owner}.'''
 
+A function for GET is not async, and runs in a thread.
 Every node answers from its copy of the store, so a node's rules can be mended while that node is unreachable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, TypeVar, get_origin
 
 from pydantic import AfterValidator, Field, create_model
 
@@ -20,15 +21,25 @@ from kvorum.core.errors import check_node
 from kvorum.core.guest_types import GuestType
 from kvorum.firewall import changes, stored, values
 from kvorum.firewall.document import Document, Level
+from kvorum.firewall.large_files import in_worker, queue
 from kvorum.firewall.resolve import Names
 from kvorum.firewall.stored import Target
 from kvorum.guests.registry import Registry
-from kvorum.interface import Context, NodeName, NoParameters, Parameters, Privilege, Requirement, method
+from kvorum.interface import (
+    Context,
+    Encoded,
+    NodeName,
+    NoParameters,
+    Parameters,
+    Privilege,
+    Requirement,
+    method,
+)
 from kvorum.interface.signature import read_signature
 from kvorum.operations.parameters import ContainerPath, VmPath
 from kvorum.store.edits import Edit
 
-F = TypeVar("F", bound=Callable[..., Awaitable[object]])
+F = TypeVar("F", bound=Callable[..., Any])
 
 EntryName = Annotated[str, Field(pattern=f"^{values.NAME}$", max_length=values.NAME_LENGTH)]
 GroupName = Annotated[str, Field(pattern=f"^{values.NAME}$", max_length=values.GROUP_NAME_LENGTH)]
@@ -150,9 +161,10 @@ def _declare(
     verb: str,
     suffix: str,
     permission: Requirement | None,
-    function: Callable[..., Awaitable[object]],
+    function: Callable[..., Any],
 ) -> None:
     own, result = read_signature(function)
+    is_list = get_origin(result) is list
     guarded = _Guarded if verb != "GET" and place.level is not Level.GUEST else NoParameters
     bases = tuple(
         dict.fromkeys(each for each in (guarded, own, place.parameters) if each is not NoParameters)
@@ -161,7 +173,17 @@ def _declare(
 
     async def handle(ctx: Context, p: Any) -> object:
         group = p.group if place is GROUP else ""
-        return await function(Call(ctx, _target(ctx, place, p), group, getattr(p, "guard", None)), p)
+        if verb == "GET":
+            call = Call(ctx, _target(ctx, place, p), group, None)
+            async with queue("user", ctx.identity.name):
+                return await in_worker(
+                    lambda: Encoded.each(function(call, p)) if is_list else function(call, p)
+                )
+        target = _target(ctx, place, p)
+        async with queue(ctx.store.node, target.path):  # changes at the same time would repeat their work
+            return await function(
+                Call(ctx, target.with_dependents(ctx.store), group, getattr(p, "guard", None)), p
+            )
 
     handle.__doc__ = (function.__doc__ or "").format(owner=place.owner)
     handle.__annotations__ |= {"p": model, "return": result}

@@ -93,13 +93,13 @@ def _has_quirks(call: Call) -> bool:
 
 
 @at(_PLACES, "GET", "/rules")
-async def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
+def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
     """List the firewall rules of {owner}."""
     return rows.rules(call.document, call.group, call.target.names(call.read))
 
 
 @at(_PLACES, "GET", "/rules/{pos}")
-async def get_rule(call: Call, p: Position) -> SingleRule:
+def get_rule(call: Call, p: Position) -> SingleRule:
     """Get a firewall rule of {owner}."""
     edits.rule_at(document := call.document, call.group, p.pos)
     row = rows.rules(document, call.group, call.target.names(call.read))[p.pos]

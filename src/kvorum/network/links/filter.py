@@ -9,6 +9,7 @@ from typing import Protocol
 
 from kvorum.core import property_string
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.reconciler import Signal
 from kvorum.network.links.nic import Nic
 
 UNFILTERED = "remove 'firewall=1' from the card to use it unfiltered"
@@ -64,6 +65,9 @@ def _has_firewall(nic: Nic) -> bool:
 
 class CardFilter(Protocol):
     """Filters the cards of this node's guests."""
+
+    changed: Signal
+    """Tells that ``filtering`` may have changed."""
 
     def filtering(self) -> Filtering:
         """Returns the facts by which ``admit`` refuses a card."""
