@@ -16,9 +16,8 @@ import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.guests.config.values import Startup
+from kvorum.guests.config.values import FOREIGN_DELAY_S, Startup
 from kvorum.ha.model import vmid_of
-from kvorum.lifecycle.start_order import FOREIGN_DELAY_S
 
 PATIENCE_S = 30.0
 

@@ -14,11 +14,10 @@ import itertools
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from kvorum.guests.config.values import Startup
+from kvorum.guests.config.values import FOREIGN_DELAY_S, Startup
 
 LONGEST_DELAY_S = 300
 """The limit of a node's option ``startall-onboot-delay``."""
-FOREIGN_DELAY_S = 60
 TENANTS_DOWN_S = 600
 """The limit of a tenant's ``down`` while other guests or the node wait for the shutdown."""
 

@@ -17,6 +17,7 @@ from pydantic import (
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.config.changes import check_total
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.schema import Schema, refuse_empty_parts
 from kvorum.guests.registry import Registry
@@ -73,7 +74,6 @@ def refused(reason: str) -> AfterValidator:
 
 
 LONGEST_SETTING = 8192
-ALL_NUMBERED_SETTINGS = 65_536
 _MAX_LENGTHS = {"sshkeys": 65_536, "tags": 2048}
 
 
@@ -215,20 +215,6 @@ def _check_length(key: str, value: str) -> None:
     """
     if len(value) > (limit := _MAX_LENGTHS.get(key, LONGEST_SETTING)):
         raise ValueError(f"the value has {len(value)} characters; at most {limit} are allowed")
-
-
-def check_total(new: Mapping[str, str], present: Mapping[str, str]) -> None:
-    """Raise ``ParameterError`` if a guest's numbered settings, such as ``mp0``, grow past their limit."""
-    before, after = (
-        {key: len(value) for key, value in each.items() if key[-1].isdigit()}
-        for each in (present, {**present, **new})
-    )
-    if (total := sum(after.values())) > max(ALL_NUMBERED_SETTINGS, sum(before.values())):
-        message = (
-            f"the guest's drives, cards and devices would have {total} characters; at most "
-            f"{ALL_NUMBERED_SETTINGS} are allowed"
-        )
-        raise ParameterError({max(sorted(after.keys() & new), key=after.__getitem__): message})
 
 
 def words(text: str | None) -> list[str]:

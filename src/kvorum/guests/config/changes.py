@@ -13,6 +13,8 @@ from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
 from kvorum.guests.config.model import C, GuestConfig
 
+ALL_NUMBERED_SETTINGS = 65_536
+
 
 @dataclass(frozen=True, slots=True)
 class ConfigChange:
@@ -54,6 +56,20 @@ def pending_notices(config: GuestConfig, change: ConfigChange) -> list[str]:
         f"the change of {keys} is pending until {config.label} starts again; to apply it now, run '{reboot}'"
     )
     return [CodedWarning(text, ErrorCode.CHANGE_PENDING.cause(keys=keys))] if keys else []
+
+
+def check_total(new: Mapping[str, str], present: Mapping[str, str]) -> None:
+    """Raise ``ParameterError`` if a guest's numbered settings, such as ``mp0``, grow past their limit."""
+    before, after = (
+        {key: len(value) for key, value in each.items() if key[-1].isdigit()}
+        for each in (present, {**present, **new})
+    )
+    if (total := sum(after.values())) > max(ALL_NUMBERED_SETTINGS, sum(before.values())):
+        message = (
+            f"the guest's drives, cards and devices would have {total} characters; at most "
+            f"{ALL_NUMBERED_SETTINGS} are allowed"
+        )
+        raise ParameterError({max(sorted(after.keys() & new), key=after.__getitem__): message})
 
 
 def check_protection(config: GuestConfig, options: ConfigChange) -> None:

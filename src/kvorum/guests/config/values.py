@@ -12,6 +12,8 @@ from dataclasses import dataclass
 
 from kvorum.core import property_string
 
+FOREIGN_DELAY_S = 60
+"""How long the start delays of other tenants' guests may hold a guest up."""
 _FOR_EVER_S = 1 << 31
 """Limits a time, so that adding it to the clock can't overflow."""
 _DOMAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]{0,252}")

@@ -9,11 +9,11 @@ from kvorum.access import read_users
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.changes import check_total
 from kvorum.guests.config.document import RawLine
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.interface import AllOf, AnyOf, Context, Privilege
-from kvorum.operations.parameters import check_total
 from kvorum.operations.rights import containers, filters, settings, volumes
 
 MAY_CLONE = AllOf((
