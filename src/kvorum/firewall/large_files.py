@@ -10,12 +10,15 @@ sorted and encoded in portions.
 from __future__ import annotations
 
 import asyncio
+import functools
 import heapq
 import threading
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
+
+from kvorum.core.memo import TextMemo
 
 T = TypeVar("T")
 
@@ -43,20 +46,21 @@ def ordered(items: Sequence[T]) -> Iterable[T]:
     return runs[0] if len(runs) == 1 else heapq.merge(*runs)
 
 
-class Remembered(Generic[T]):
+class Remembered(TextMemo[T]):
     """Caches a parser's results for the latest long texts. Threads that ask at once share one run."""
 
     def __init__(self, parse: Callable[..., T]) -> None:
-        self._parse, self._lock = parse, threading.Lock()
-        self._results: dict[tuple[str, object], T] = {}
+        super().__init__(parse)
+        functools.update_wrapper(self, parse, updated=())
+        self._lock = threading.Lock()
 
-    def __call__(self, text: str, *further: object) -> T:
+    def __call__(self, text: str, *further: Any) -> T:
         """Returns the parser's result, which the caller must not change."""
         if len(text) < _SHORT_CHARACTERS:
-            return self._parse(text, *further)
+            return self._compute(text, *further)
         with self._lock:
-            results, key = self._results, (text, further)
-            result = results[key] = results.pop(key) if key in results else self._parse(text, *further)
-            while len(results) > _KEPT_TEXTS or sum(len(each) for each, _ in results) > _KEPT_CHARACTERS:
+            results, key = self._cached, (text, *further)
+            result = results[key] = results.pop(key) if key in results else self._compute(*key)
+            while len(results) > _KEPT_TEXTS or sum(len(each[0]) for each in results) > _KEPT_CHARACTERS:
                 del results[next(iter(results))]
             return result
