@@ -24,6 +24,7 @@ from kvorum.cli.setup_questions import Interview, findings
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import node_paths
+from kvorum.network.bridge import WITHOUT_BRIDGE
 from kvorum.node.setup import answers as answer_file
 from kvorum.node.setup.answers import Answers
 from kvorum.node.setup.plan import Step, plan, remarks
@@ -53,7 +54,7 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     if not steps:
         state = _proposal(client)
         cluster = f"This server is in the cluster '{state['cluster']}' ({', '.join(state['members'])}). "
-        return f"{cluster if state['cluster'] else ''}There is nothing to do."
+        return f"{_lack(state)}{cluster if state['cluster'] else ''}There is nothing to do."
     carry_out(client, steps)
     with suppress(CommandFailure):
         client.call("POST", "/cluster/problems")  # so that the list no longer has what the setup has mended
@@ -61,7 +62,14 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     address = proposal["address"] or local_node()
     page = f"https://{f'[{address}]' if ':' in address else address}:8006"
     login = "log in as root" if proposal["has_password"] else "log in as root, after 'passwd root'"
-    return f"\nThe server is set up. Open {page} and {login}.\n'pvenode problems' lists what else needs you."
+    return (
+        f"\nThe server is set up. Open {page} and {login}.\n"
+        f"{_lack(proposal)}'pvenode problems' lists what else needs you."
+    )
+
+
+def _lack(proposal: Proposal) -> str:
+    return "" if proposal["bridge"] else f"{WITHOUT_BRIDGE}\n"
 
 
 def _proposal(client: Client) -> Proposal:
@@ -78,6 +86,8 @@ def _agreed_steps(client: Client, file: str, *, is_dry: bool) -> list[Step]:
     given = _read(file) if file else Answers()
     proposal = _proposal(client)
     print(findings(proposal), end="\n\n", flush=True)
+    if not file and proposal.get("caution"):
+        given = Answers(bridge=False)
     if file or is_dry:
         try:
             steps = plan(proposal, given)

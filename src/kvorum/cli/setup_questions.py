@@ -11,7 +11,7 @@ from kvorum.cli.ask import Read, require_yes
 from kvorum.cli.failures import CallRefused
 from kvorum.cluster.join.join_token import PREFIX
 from kvorum.core.errors import KvorumError
-from kvorum.network.bridge import DEFAULT_BRIDGE
+from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers
 from kvorum.node.setup.plan import check_password, describe, plan
 from kvorum.node.setup.proposal import Proposal
@@ -38,6 +38,8 @@ def findings(proposal: Proposal) -> str:
     no_bridge = (
         f"none; 'pvenode network bridge' says: {proposal['obstacle']}" if proposal["obstacle"] else "none"
     )
+    if caution := proposal.get("caution"):
+        no_bridge = f"none is proposed: {CAUTIONS[caution]}"
     rows = {
         "Server": f"{proposal['node']}, {proposal['address'] or 'without an address'}",
         "Root's password": "is set, and stays" if proposal["has_password"] else "none",
@@ -116,6 +118,9 @@ class Interview:
 
     def _bridge(self) -> bool:
         question = f"Give guests a network, by the bridge {DEFAULT_BRIDGE} on {self.proposal['card']}?"
+        if self.proposal.get("caution"):
+            question = f"{question} Say yes only if your provider allows further MAC addresses."
+            return self._one_of(question, ("no", "yes")) == "yes"
         return self._one_of(question, ("yes", "no")) == "yes"
 
     def _cluster(self) -> ClusterAnswers | None:

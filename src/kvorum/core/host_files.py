@@ -141,7 +141,7 @@ class HostFiles:
             )
         return data.decode("utf-8", "surrogateescape")
 
-    def write(self, name: str, text: str) -> None:
+    def write(self, name: str, text: str, new_mode: int = 0o644) -> None:
         """Replace a file and keep its mode. Raises ``KvorumError`` with the reason if that fails."""
         file, data = self.etc / name, text.encode("utf-8", "surrogateescape")
         if file.is_symlink():
@@ -152,7 +152,7 @@ class HostFiles:
         modified = False
         try:
             file.parent.mkdir(parents=True, exist_ok=True)
-            mode = file.stat().st_mode & 0o777 if file.exists() else 0o644
+            mode = file.stat().st_mode & 0o777 if file.exists() else new_mode
             with temporary.open("wb") as stream:
                 stream.write(data)
                 stream.flush()

@@ -15,8 +15,11 @@ UPSTREAM_FILES = (
     Path("/run/systemd/resolve/resolv.conf"),
     Path("/run/NetworkManager/no-stub-resolv.conf"),
     Path("/run/dnsmasq/resolv.conf"),
+    Path("/etc/resolv.pre-tailscale-backup.conf"),
 )
-"""The files in which the resolvers that listen on a loopback address list the servers that they ask."""
+"""The files in which the resolvers on the node itself list the servers that they ask."""
+_TAILSCALE = ("100.100.100.100", "fd7a:115c:a1e0::53")
+"""The addresses of Tailscale's resolver, which answers only on its own machine."""
 _MAX_BYTES = 1 << 16
 
 
@@ -47,7 +50,7 @@ def _is_reachable(text: str) -> bool:
         if address.scope_id or address.is_link_local:  # it needs the name of one of the node's cards
             return False
         address = address.ipv4_mapped or address
-    return not (address.is_loopback or address.is_unspecified)
+    return not (address.is_loopback or address.is_unspecified or str(address) in _TAILSCALE)
 
 
 def _read(path: Path) -> Resolver:

@@ -2,7 +2,8 @@
 
 The old file is first backed up as /etc/network/interfaces.before. Removing this backup makes the change
 final. If the change fails or is interrupted, the old file is restored and loaded, and the node checks its
-connections again.
+connections again. A bridge of another manager (``managers``) goes the same way, with a record of its new
+files in place of the backup.
 
 After a crash or a power failure, the restarted daemon tries the rollback once. This module does not use
 ``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
@@ -16,6 +17,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from pydantic import TypeAdapter
@@ -29,9 +31,10 @@ from kvorum.interface import TaskLog
 from kvorum.network import steps as network_steps
 from kvorum.network import taps as network_taps
 from kvorum.network.host import NetworkHost
+from kvorum.network.managers import ManagedBridge
 from kvorum.network.rollback import CONFIRM_S, Reachability, Trial, Verdict
 from kvorum.network.sources import with_sourced
-from kvorum.network.steps import Running
+from kvorum.network.steps import Ip, Running
 from kvorum.network.tools import lacks
 
 POLL_INTERVAL_S = 1.0
@@ -40,6 +43,8 @@ RESTORED_S = 60.0
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
 BACKUP_FILE = "network/interfaces.before"
 """The backup of the old interfaces file. It is kept until the change is final or has been rolled back."""
+BRIDGE_RECORD = "network/kvorum-bridge.json"
+"""Holds a ``ManagedBridge`` for as long."""
 
 _log = logging.getLogger(__name__)
 
@@ -144,9 +149,59 @@ class NetworkChange:
                 await self._wait_until_reachable(trial, log, "the old configuration is restored after")
             except BaseException as error:
                 failure = error if isinstance(error, KvorumError) else None
-                await self._roll_back(loaded, old, before, log, failure)
+                await self._roll_back(partial(self._restore, loaded, old, before, log), log, failure)
                 raise
             await durable.in_thread(self._commit, new_text)
+
+    async def add_bridge(self, new: ManagedBridge, log: TaskLog, confirm_s: float) -> None:
+        """Let another manager create a bridge. Raises ``KvorumError`` if it is refused or was rolled back."""
+        self.refuse_if_busy()
+        async with self._lock:
+            for name in new.files:
+                if await asyncio.to_thread((self._files.etc / name).exists):
+                    raise Conflict(f"/etc/{name} is left from an earlier bridge; remove it first")
+            before, record = await self._probe(), TypeAdapter(ManagedBridge).dump_json(new).decode()
+            try:
+                await durable.in_thread(self._files.write, BRIDGE_RECORD, record, 0o600)
+                for name, text in new.files.items():
+                    # networkd does not run as root, and the others want files that only root can read.
+                    mode = 0o644 if name.startswith("systemd/") else 0o600
+                    await durable.in_thread(self._files.write, name, text, mode)
+                for argv in new.load:
+                    await self._host.call(argv)
+                await self._wait_for_port(new, confirm_s)
+                trial = Trial(before, remote=False, confirm_s=confirm_s, exact=True)
+                await self._wait_until_reachable(trial, log, "the old configuration is restored after")
+            except BaseException as error:
+                failure = error if isinstance(error, KvorumError) else None
+                await self._roll_back(partial(self._remove_bridge, new, before, log), log, failure)
+                raise
+            await durable.in_thread(self._files.remove, BRIDGE_RECORD)
+
+    async def _wait_for_port(self, new: ManagedBridge, limit_s: float) -> None:
+        """The managers work in the background, and until they begin, the old network passes every check."""
+
+        async def is_port() -> bool:
+            return (await self._host.running()).master(new.card) == new.bridge
+
+        try:
+            await until(is_port, every_s=POLL_INTERVAL_S, within_s=limit_s)
+        except TimeoutError:
+            raise KvorumError(f"{new.card} was no port of {new.bridge} after {limit_s:g} s") from None
+
+    async def _remove_bridge(self, new: ManagedBridge, before: Reachability | None, log: TaskLog) -> None:
+        """Like ``_restore``, for a bridge of another manager."""
+        for name in reversed(new.files):
+            await durable.in_thread(self._files.remove, name)
+        await self._host.run([Ip(("link", "delete", "dev", new.bridge))], log)
+        for argv in new.undo:
+            try:
+                await self._host.call(argv)
+            except KvorumError as error:  # the next command may still bring the card back
+                log.warn(str(error))
+        await durable.in_thread(self._files.remove, BRIDGE_RECORD)
+        if before is not None:
+            await self._check_restored(before, log)
 
     async def _recover_once(self, task_log: object) -> None:
         """A second attempt could overwrite a repair that an administrator has made by hand."""
@@ -166,6 +221,15 @@ class NetworkChange:
     async def recover(self) -> None:
         """Restore and load the old interfaces file, if the daemon was interrupted during a change."""
         async with self._lock:
+            if record := await asyncio.to_thread(self._files.read, BRIDGE_RECORD):
+                _log.warning("the creation of a bridge was interrupted; restoring the old configuration")
+                try:
+                    new = TypeAdapter(ManagedBridge).validate_json(record)
+                except ValueError:
+                    raise KvorumError(
+                        f"/etc/{BRIDGE_RECORD} is damaged; check the network, then remove that file"
+                    ) from None
+                await self._remove_bridge(new, None, DaemonLog())
             if not await asyncio.to_thread((self._files.etc / BACKUP_FILE).exists):
                 await durable.in_thread(self._remove_pending_if_applied)
                 return
@@ -234,7 +298,7 @@ class NetworkChange:
         log.line(trial.reason)
 
     async def _roll_back(
-        self, loaded: str, old: str, before: _Before, log: TaskLog, failure: KvorumError | None
+        self, restore: Callable[[], Awaitable[None]], log: TaskLog, failure: KvorumError | None
     ) -> None:
         """Restore the old configuration, and log the reason.
 
@@ -244,7 +308,7 @@ class NetworkChange:
         reason = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{reason}; restoring the old configuration")
         # A request to stop the task must not leave the network half restored.
-        restoring = asyncio.ensure_future(self._restore(loaded, old, before, log))
+        restoring = asyncio.ensure_future(restore())
         try:
             await asyncio.shield(restoring)
         except asyncio.CancelledError:
@@ -283,10 +347,12 @@ class NetworkChange:
             ) from error
         # Remove the backup only now, so that a restarted daemon can repeat an interrupted restore.
         await durable.in_thread(self._files.remove, BACKUP_FILE)
-        if before is None:
-            return
+        if before is not None:
+            await self._check_restored(before.reachability, log)
+
+    async def _check_restored(self, before: Reachability, log: TaskLog) -> None:
         try:
-            trial = Trial(before.reachability, remote=False, confirm_s=RESTORED_S, exact=True)
+            trial = Trial(before, remote=False, confirm_s=RESTORED_S, exact=True)
             await self._wait_until_reachable(trial, log, "waiting for up to")
         except KvorumError as error:
             raise KvorumError(

@@ -10,18 +10,31 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.plain_text import line_ending
 from kvorum.network.config import KEEP_TAPS, accept_routers, bridge_identity
 from kvorum.network.interfaces import Block, Interfaces, key_of
-from kvorum.network.kernel import Link
+from kvorum.network.kernel import Link, is_guest_interface
+from kvorum.network.managers import MANAGERS
 from kvorum.network.rules import member_devices, options_of
 from kvorum.network.sources import Sourced
 from kvorum.network.steps import Running
 
 DEFAULT_BRIDGE = "vmbr0"
 WIRELESS = "Wi-Fi"
+Caution = Literal["", "public", "wireless"]
+CAUTIONS: Mapping[Caution, str] = {
+    "public": "the server has a public address, and most providers cut off a server whose guests send their "
+    "own MAC addresses",
+    "wireless": "the server is on Wi-Fi, which can't be part of a bridge",
+}
+"""The reasons for which no bridge is proposed."""
+WITHOUT_BRIDGE = (
+    "Without a bridge, a VM with '--net0 virtio' reaches the network but can't be reached, and containers "
+    "have no network."
+)
 _CARD_OPTIONS = ("hwaddress", "bond-", "vlan-", "link-", "ethernet-", "offload-", "hardware-", "driver-")
 """The beginnings of the options that set up the device itself, and therefore stay with the card."""
 _COMMANDS = frozenset({"pre-up", "up", "post-up", "pre-down", "down", "post-down"})
@@ -41,10 +54,12 @@ class Facts:
 
 @dataclass(frozen=True, slots=True)
 class FirstBridge:
-    """A planned bridge. ``text`` is the new interfaces file, or ``None`` if the bridge already exists."""
+    """A planned bridge. ``text`` is the new interfaces file, unless the bridge exists or has a manager."""
 
     card: str
     text: str | None
+    manager: str = ""
+    """The one of ``MANAGERS`` that is to create the bridge."""
 
 
 def plan(facts: Facts, bridge: str, card: str | None) -> FirstBridge:
@@ -58,7 +73,24 @@ def plan(facts: Facts, bridge: str, card: str | None) -> FirstBridge:
         return FirstBridge(_port_of_existing(facts, bridge, card, configured=configured), None)
     link = _chosen_card(facts, card)
     _check_card(facts, link)
+    if manager := facts.foreign.get(link.name):
+        return FirstBridge(link.name, None, manager)
+    _check_stanzas(facts, link)
     return FirstBridge(link.name, _with_bridge(facts.file, bridge, link).render())
+
+
+def caution(facts: Facts, card: str | None = None) -> Caution:
+    """Returns what speaks against a bridge on the card that ``plan`` would take."""
+    try:
+        link = _chosen_card(facts, card)
+    except ParameterError:
+        return ""
+    if facts.foreign.get(link.name) == WIRELESS:
+        return "wireless"
+    addresses = [own.interface.ip for own in link.addresses if not own.interface.is_link_local]
+    # At home, a public IPv6 address stands beside a private IPv4 address.
+    telling = [address for address in addresses if address.version == 4] or addresses
+    return "public" if any(address.is_global for address in telling) else ""
 
 
 def announcement(running: Running, bridge: str, card: str) -> str:
@@ -83,7 +115,7 @@ def _port_of_existing(facts: Facts, bridge: str, card: str | None, *, configured
             "'pvesh set /nodes/localhost/network', or choose another name with --bridge"
         )
     ports = [name for name, link in running.links.items() if running.master(name) == bridge]
-    ports = [name for name in ports if running.links[name].kind != "tun"]
+    ports = [name for name in ports if running.links[name].kind != "tun" and not is_guest_interface(name)]
     if running.links[bridge].kind != "bridge" or not ports or (card and card not in ports):
         removal = (
             f", or remove the bridge first with 'pvesh delete /nodes/localhost/network/{bridge}' and "
@@ -95,7 +127,7 @@ def _port_of_existing(facts: Facts, bridge: str, card: str | None, *, configured
             f"'{bridge}' already exists, and is not a bridge on {f'{card!r}' if card else 'a card'}; "
             f"choose another name with --bridge{removal if is_spare else ''}"
         )
-    if not configured:
+    if not configured and facts.foreign.get(bridge) not in MANAGERS:
         raise Conflict(
             f"the bridge '{bridge}' already exists, but is not in /etc/network/interfaces; guests can use it "
             "as long as another program creates it at each boot"
@@ -117,6 +149,7 @@ def _chosen_card(facts: Facts, card: str | None) -> Link:
         if any(block.method in ("static", "dhcp", "auto") for block in facts.file.stanzas(link.name))
     ]
     candidates = routed4 or routed or configured
+    candidates = [link for link in candidates if facts.foreign.get(link.name) != WIRELESS] or candidates
     if len(candidates) == 1:
         return candidates[0]
     if not candidates:
@@ -126,8 +159,8 @@ def _chosen_card(facts: Facts, card: str | None) -> Link:
 
 
 def _check_card(facts: Facts, link: Link) -> None:
-    """Refuse a card whose settings can't move to a bridge."""
-    name, stanzas = link.name, facts.file.stanzas(link.name)
+    """Refuse a card that can't become a bridge's port."""
+    name = link.name
     if link.kind == "bridge":
         raise Conflict(f"'{name}' is already a bridge; connect the guests to it with bridge={name}")
     owners = (other for other in facts.file.names() if name in member_devices(options_of(facts.file, other)))
@@ -135,13 +168,19 @@ def _check_card(facts: Facts, link: Link) -> None:
         raise Conflict(f"'{name}' is already part of '{owner}'; use '{owner}', or choose another --card")
     if facts.foreign.get(name) == WIRELESS:
         raise Conflict(f"'{name}' is a Wi-Fi card, which can't be part of a bridge; use a wired card")
-    if manager := facts.foreign.get(name):
+    if (manager := facts.foreign.get(name)) and manager not in MANAGERS:
+        raise Conflict(f"{manager} manages '{name}'; configure the card in /etc/network/interfaces instead")
+    if manager and any(file.stanzas(name) for file in (facts.file, *(s.file for s in facts.included))):
         raise Conflict(
-            f"{manager} manages '{name}'; create the bridge with {manager}, or configure the card in "
-            "/etc/network/interfaces instead"
+            f"both {manager} and /etc/network/interfaces configure '{name}'; remove it from one of them first"
         )
     if not link.mac:
         raise Conflict(f"'{name}' is not an Ethernet card; choose another card with --card")
+
+
+def _check_stanzas(facts: Facts, link: Link) -> None:
+    """Refuse a card whose settings in the interfaces file can't move to a bridge."""
+    name, stanzas = link.name, facts.file.stanzas(link.name)
     for source in facts.included:
         if source.file.stanzas(name):
             raise Conflict(

@@ -17,8 +17,8 @@ Row = dict[str, object]
 
 CARD_WAIT_S = 60
 """For how many seconds the boot waits for a bridge's card, such as a USB card that appears late."""
-KEEP_TAPS = {"bridge-ports-condone-regex": "^tap[0-9]+i[0-9]+"}
-"""The option that makes ifupdown2 leave the guests' taps in a bridge. ifupdown ignores it."""
+KEEP_TAPS = {"bridge-ports-condone-regex": "^(tap|veth)[0-9]+i[0-9]+"}
+"""The option that makes ifupdown2 leave the guests' cards in a bridge. ifupdown ignores it."""
 _OPTIONS = {
     "bridge_ports": "bridge-ports",
     "bridge_vlan_aware": "bridge-vlan-aware",

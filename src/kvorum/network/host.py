@@ -14,11 +14,15 @@ from pathlib import Path
 
 from kvorum.core import clock, durable, programs
 from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.core.host_files import HostFiles
 from kvorum.core.small_files import text_in
 from kvorum.interface import TaskLog
 from kvorum.network import kernel as network
-from kvorum.network.bridge import WIRELESS
+from kvorum.network import managers
+from kvorum.network.bridge import WIRELESS, Facts
+from kvorum.network.interfaces import Interfaces
 from kvorum.network.kernel import Link
+from kvorum.network.sources import sourced
 from kvorum.network.steps import Attach, Ip, MoveLease, Running, Solicit, Start, Step, Stop, StopDhcp
 from kvorum.network.tools import DHCLIENT, DHCPCD, IFUPDOWN, IFUPDOWN2, UDHCPC, Tools
 
@@ -67,6 +71,66 @@ class NetworkHost:
         except OSError as error:
             raise KvorumError(f"can't list the interfaces: {error.strerror}") from error
 
+    async def facts(self, files: HostFiles, text: str) -> Facts:
+        """Returns what the plan of a bridge needs. ``text`` is the interfaces file."""
+        file, running = Interfaces.parse(text), await self.running()
+        included = await asyncio.to_thread(sourced, files, file)
+        return Facts(file, included, running, await asyncio.to_thread(self.foreign, running.links.values()))
+
+    async def managed_bridge(
+        self, manager: str, bridge: str, card: str, running: Running
+    ) -> managers.ManagedBridge:
+        """Plans a bridge from what the manager knows about the card. Raises ``KvorumError``."""
+        link = running.links[card]
+        if manager != managers.NETWORK_MANAGER:
+            text, state = await asyncio.to_thread(self._networkd_settings, link)
+            return managers.with_networkd(bridge, link, running.links.values(), text, state)
+        nmcli = ("nmcli", "--terse", "--escape", "no", "--fields")
+        leases = await self.call((*nmcli, "DHCP4,DHCP6", "device", "show", card))
+        text, state = "", dict(re.findall(r"^DHCP.*?:(\w+) = (.+)", leases, re.M))
+        profiles = await self.call((*nmcli, "DEVICE,UUID,FILENAME", "connection", "show", "--active"))
+        if active := re.search(rf"^{re.escape(card)}:(.*?):/?(.*)", profiles, re.M):
+            state["uuid"], text = active[1], await asyncio.to_thread(self._read, active[2])
+        return managers.with_network_manager(bridge, link, text, state)
+
+    def _networkd_settings(self, link: Link) -> tuple[str, dict[str, str]]:
+        records = "\n".join(
+            self._read(f"run/systemd/netif/{each}/{link.index}") for each in ("links", "leases")
+        )
+        state = dict(re.findall(r'^(\w+)="?(.*?)"?$', records, re.M))
+        paths = [state.get("NETWORK_FILE", ""), *state.get("NETWORK_FILE_DROPINS", "").split(":")]
+        texts = [self._read(path.lstrip("/")) for path in paths]
+        if not texts[0]:
+            raise KvorumError(
+                f"the file '{paths[0]}' of '{link.name}' is gone; run 'networkctl reload' first"
+            )
+        return "\n".join(texts), state
+
+    async def bridged_rules(self) -> dict[str, str]:
+        """Maps iptables and ip6tables to their rules, if these also apply to frames inside of bridges."""
+        rules = {}
+        for program in ("iptables", "ip6tables"):
+            setting = await asyncio.to_thread(self._read, f"proc/sys/net/bridge/bridge-nf-call-{program}")
+            if setting.strip() == "1":
+                with contextlib.suppress(KvorumError):  # the program may be missing
+                    rules[program] = await self.call((program, "--list-rules"))
+        return rules
+
+    async def call(self, argv: Sequence[str]) -> str:
+        """Returns the output of a command that leaves no process behind. Raises ``KvorumError``."""
+        try:
+            result = await programs.run(argv, DEADLINE_S, env=self._environment())
+        except TimeoutError:
+            raise KvorumError(f"{argv[0]} did not end within {DEADLINE_S:g} s") from None
+        except OSError as error:
+            raise KvorumError(f"can't run {argv[0]}: {error.strerror}") from error
+        if result.status:
+            raise KvorumError(f"'{' '.join(argv)}' failed: {' '.join(result.errors.split()).rstrip('.')}")
+        return result.output
+
+    def _environment(self) -> dict[str, str]:
+        return {"PATH": ":".join(str(self._root / folder) for folder in _FOLDERS), "LC_ALL": "C.UTF-8"}
+
     def foreign(self, links: Iterable[Link]) -> dict[str, str]:
         """Maps each card to ``WIRELESS`` or to the other program that manages it. Blocks on the disk."""
         found = {}
@@ -76,10 +140,10 @@ class NetworkHost:
             )
             if (self._root / "sys/class/net" / link.name / "phy80211").exists():
                 found[link.name] = WIRELESS
+            elif networkd:  # first, because NetworkManager also lists a card that it only watches
+                found[link.name] = managers.NETPLAN if "netplan" in networkd[1] else managers.NETWORKD
             elif "managed=true" in self._read(f"run/NetworkManager/devices/{link.index}").split():
-                found[link.name] = "NetworkManager"
-            elif networkd:
-                found[link.name] = "netplan" if "netplan" in networkd[1] else "systemd-networkd"
+                found[link.name] = managers.NETWORK_MANAGER
             elif self._pid("run/dhcpcd/pid", DHCPCD):
                 found[link.name] = "dhcpcd.service"
         return found
@@ -173,12 +237,11 @@ class NetworkHost:
         ]
         in_scope = own_scope and await asyncio.to_thread((self._root / "run/systemd/system").is_dir)
         command = [*(scope if in_scope else ()), *argv]
-        env = {"PATH": ":".join(str(self._root / folder) for folder in _FOLDERS), "LC_ALL": "C.UTF-8"}
         # A file, because a DHCP client would keep a pipe open.
         with os.fdopen(os.memfd_create("output"), "w+b") as output:
             try:
                 result = await programs.run(
-                    command, DEADLINE_S, stdout=output, stderr=output, env=env, umask=0o022
+                    command, DEADLINE_S, stdout=output, stderr=output, env=self._environment(), umask=0o022
                 )
             except TimeoutError:
                 raise KvorumError(f"{argv[0]} did not end within {DEADLINE_S:g} s") from None

@@ -30,6 +30,7 @@ _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
 _VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
 _PERMANENT = 0x80  # IFA_F_PERMANENT: rtnetlink(7). A router's address lacks it even if it never expires.
+_TEMPORARY = 0x1  # IFA_F_TEMPORARY. For IPv4, the bit has another meaning.
 _GET_LINK, _GET_ADDRESS, _GET_ROUTE, _GET_NEIGHBOUR = 18, 22, 26, 30
 _EXTENSIONS, _VLAN_FILTERING, _BOND_MODE = 29, 7, 1  # IFLA_*: linux/if_link.h
 _PEER, _LOCAL, _LIFETIMES = 1, 2, 6  # IFA_*: linux/if_addr.h
@@ -58,6 +59,8 @@ class Address:
     """Whether the address is permanent: configured statically, not assigned by DHCP or a router."""
     deprecated: bool = False
     """Whether the address is about to expire, so that new connections don't use it."""
+    temporary: bool = False
+    """Whether this is one of IPv6's changing addresses for privacy (RFC 8981)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,8 +218,10 @@ def _dump(
 
 
 def _address(prefix: int, flags: int, values: dict[int, bytes]) -> Address:
+    interface = ipaddress.ip_interface((values.get(_LOCAL) or values[_PEER], prefix))
     return Address(
-        ipaddress.ip_interface((values.get(_LOCAL) or values[_PEER], prefix)),
+        interface,
+        temporary=interface.version == 6 and bool(flags & _TEMPORARY),
         permanent=bool(flags & _PERMANENT),
         deprecated=values.get(_LIFETIMES, b"").startswith(bytes(4)),  # the preferred lifetime comes first
     )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import Collection, Iterator, Mapping
+from fnmatch import fnmatchcase
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
@@ -13,6 +15,8 @@ from kvorum.core.host_files import HostFiles
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
 from kvorum.network.apply import CURRENT, NetworkChange
+from kvorum.network.bridge import CAUTIONS, WITHOUT_BRIDGE, Caution, Facts, caution
+from kvorum.network.config import KEEP_TAPS
 from kvorum.network.host import NetworkHost
 from kvorum.network.interfaces import Interfaces
 from kvorum.network.kernel import Link, is_guest_interface
@@ -20,7 +24,7 @@ from kvorum.network.rules import member_devices, options_of
 from kvorum.network.sources import with_sourced
 from kvorum.network.steps import Running
 from kvorum.network.taps import has_tag
-from kvorum.network.tools import Tools, lacks
+from kvorum.network.tools import IFUPDOWN2, Tools, lacks
 
 CHECK = "network"
 _PATTERNS = frozenset({"all", "regex", "glob"})
@@ -47,7 +51,14 @@ async def find(
                 if config.type is GuestType.CONTAINER:
                     containers.add(vmid)
         await clock.pass_turn()  # a node may have a thousand guests
-    return list(problems_of(registry.store.node, file, tools, running, guests, containers))
+    node, bridges = registry.store.node, guest_bridges(running)
+    foreign = {} if bridges else await asyncio.to_thread(host.foreign, running.links.values())
+    against = caution(Facts(file, (), running, foreign))
+    rules = await host.bridged_rules() if bridges and "docker0" in running.links else {}
+    return [
+        *problems_of(node, file, tools, running, guests, containers, against),
+        *blocked_bridges(node, bridges, rules),
+    ]
 
 
 def problems_of(
@@ -57,6 +68,7 @@ def problems_of(
     running: Running,
     guests: Mapping[int, set[str]],
     containers: Collection[int] = (),
+    against: Caution = "",
 ) -> Iterator[Problem]:
     """Yields a node's problems. ``guests`` maps each of the node's guests to its bridges. Does no I/O."""
     nouns = "VMs and containers" if containers else "VMs"
@@ -64,14 +76,7 @@ def problems_of(
     configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
     has_uplink = not bridges.isdisjoint(_uplinks(running))
     if not configured and not guest_bridges(running):
-        yield Problem(
-            "no-bridge",
-            Severity.WARNING,
-            Object.node(node),
-            f"Node {node} has no bridge, so its {nouns} can't reach the network.",
-            f"Run 'pvenode network bridge' on {node}.",
-            {"node": node},
-        )
+        yield _no_bridge(node, nouns, against)
     for vmid, needed in guests.items():
         type = GuestType.CONTAINER if vmid in containers else GuestType.VM
         for bridge in sorted(needed - bridges):
@@ -112,6 +117,80 @@ def problems_of(
     yield from _problems_of_bonds(node, file, running)
     if tools.program:
         yield from _problems_of_file(node, file, tools, running, configured)
+    if tools.program == IFUPDOWN2:
+        yield from _unkept_guests(node, file, running, configured)
+
+
+def _no_bridge(node: str, nouns: str, against: Caution) -> Problem:
+    if against:
+        return Problem(
+            "no-bridge-advised",
+            Severity.WARNING,
+            Object.node(node),
+            f"Node {node} has no bridge, and none is proposed: {CAUTIONS[against]}.",
+            f"{WITHOUT_BRIDGE} For a wired card whose network allows further MAC addresses, run "
+            "'pvenode network bridge --card CARD'.",
+            {"node": node},
+        )
+    return Problem(
+        "no-bridge",
+        Severity.WARNING,
+        Object.node(node),
+        f"Node {node} has no bridge, so its {nouns} can't reach the network.",
+        f"Run 'pvenode network bridge' on {node}.",
+        {"node": node},
+    )
+
+
+def blocked_bridges(node: str, bridges: Collection[str], rules: Mapping[str, str]) -> Iterator[Problem]:
+    """Yields the bridges that Docker's policy cuts off. ``rules`` is from ``NetworkHost.bridged_rules``."""
+    for program, text in rules.items():
+        blocked = [
+            bridge for bridge in bridges if not any(_accepts(rule, bridge) for rule in text.splitlines())
+        ]
+        if blocked and "-P FORWARD DROP" in text:
+            # The pattern includes the bridges of VLANs, such as vmbr0v20.
+            prefix = "vmbr" if blocked[0].startswith("vmbr") else blocked[0]
+            command = f"{program} -A FORWARD -i {prefix}+ -m physdev --physdev-is-bridged -j ACCEPT"
+            yield Problem(
+                "bridge-blocked",
+                Severity.ERROR,
+                Object.node(node),
+                f"Docker on node {node} makes {program} drop the guests' packets on {blocked[0]}.",
+                f"Run '{command}' on {node}. For later boots, run 'systemctl edit docker', and add that "
+                "command as ExecStartPre= below [Service].",
+                {"node": node, "bridge": blocked[0], "program": program, "command": command},
+            )
+
+
+def _accepts(rule: str, bridge: str) -> bool:
+    """Returns whether a rule of iptables lets new connections pass inside of a bridge."""
+    if not re.fullmatch(r"-A (?!INPUT |OUTPUT ).* -j ACCEPT", rule):
+        return False
+    cards = re.findall(r"(! )?-[io] (\S+)", rule)
+    if not cards:
+        return "--physdev-is-bridged" in rule or rule in ("-A FORWARD -j ACCEPT", "-A DOCKER-USER -j ACCEPT")
+    return all(fnmatchcase(bridge, name.replace("+", "*")) != bool(negated) for negated, name in cards)
+
+
+def _unkept_guests(node: str, file: Interfaces, running: Running, bridges: list[str]) -> Iterator[Problem]:
+    ((option, wanted),) = KEEP_TAPS.items()
+    for bridge in bridges:
+        pattern = options_of(file, bridge).get(option, "$")
+        ports = (
+            name for name in running.links if is_guest_interface(name) and running.master(name) == bridge
+        )
+        with contextlib.suppress(re.error):
+            if all(re.match(pattern, port) for port in ports):
+                continue
+        yield Problem(
+            "bridge-loses-guests",
+            Severity.WARNING,
+            Object.node(node),
+            f"The command 'ifreload' on node {node} can take running guests out of the bridge {bridge}.",
+            f"Set '{option} {wanted}' for {bridge} in /etc/network/interfaces.",
+            {"node": node, "bridge": bridge, "line": f"{option} {wanted}"},
+        )
 
 
 def guest_bridges(running: Running) -> list[str]:

@@ -80,7 +80,9 @@ def awaited_node(problem: Problem, around: Surroundings) -> str:
 def by_cause(findings: Iterable[Entry], around: Surroundings) -> list[Cause]:
     """Returns the causes in the order of their first entries. Each finding belongs to exactly one."""
     findings = list(findings)
-    bridgeless = {f.problem.object.id: cause_id(f.problem) for f in findings if f.problem.code == "no-bridge"}
+    bridgeless = {
+        f.problem.object.id: cause_id(f.problem) for f in findings if f.problem.code.startswith("no-bridge")
+    }
     failed = {
         f.problem.object: cause_id(f.problem) for f in findings if f.problem.code == "guest-disk-failed"
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from fake_world import GIB
@@ -44,3 +45,12 @@ def test_the_first_steps_set_up_the_server_and_erase_only_a_typed_disk(
     )
     sent = {"on": "sdc", "type": "lvmthin", "serials": "S3", "erase": "1"}
     assert ("POST", "/kvorum/nodes/pve/setup/storage", sent) in server.world.requests
+
+
+def test_no_bridge_is_offered_on_a_public_address(page: Page, server: FakeServer) -> None:
+    public = replace(FRESH, network=replace(FRESH.network, caution="public"))
+    server.world.guests, server.world.clustered, server.world.server = {}, False, public
+    page.reload()
+    steps = page.get_by_role("region", name="First steps")
+    expect(steps).to_contain_text("No bridge is proposed on a public address")
+    expect(steps.get_by_role("button", name="Create bridge")).to_have_count(0)

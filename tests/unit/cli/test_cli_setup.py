@@ -134,3 +134,15 @@ def test_a_card_that_is_not_used_gets_a_remark(server, tmp_path: Path, capsys) -
     assert from_file(tmp_path, 'bridge = "eth9"', "--dry-run") == 0
     assert "already has the bridge vmbr0, so the card 'eth9'" in capsys.readouterr().err
     assert from_file(tmp_path, "bridge = true", "--dry-run") == 0 and capsys.readouterr().err == ""
+
+
+def test_a_public_address_gets_a_bridge_only_by_a_yes_or_a_file(
+    server, tmp_path, monkeypatch, capsys
+) -> None:
+    public = replace(FACTS, network=replace(FACTS.network, caution="public"))
+    server.answer(STATE, {"daemon": 1, "proposal": propose(public)})
+    assert typing(monkeypatch, "", "", "", "", "") == main("pvenode", ["setup", "--dry-run"]) == 0
+    screen = capsys.readouterr().out
+    assert posts(server) == [] and "Create the bridge" not in screen and "--net0 virtio" in screen
+    assert from_file(tmp_path, 'name = "n1"') == 0 and posts(server) == [BRIDGE]
+    assert "WARN: the server has a public address" in capsys.readouterr().err

@@ -170,6 +170,7 @@ def test_a_damaged_drive_has_no_files() -> None:
         ("nameserver 127.0.0.53\nsearch .", "nameserver 192.0.2.9\nsearch a.org", "192.0.2.9", "a.org"),
         ("nameserver ::1\nnameserver ::ffff:127.0.0.1\nnameserver 0.0.0.0", "nameserver 127.0.1.1", "", ""),
         ("nameserver fe80::1%vmbr0\nnameserver ns.a.org\nsearch \udcff", "", "", ""),
+        ("nameserver 100.100.100.100\nnameserver fd7a:115c:a1e0::53", "nameserver 10.0.0.1", "10.0.0.1", ""),
         ("", "nameserver 192.0.2.9", "", ""),
     ],
 )  # fmt: skip

@@ -69,6 +69,8 @@ def test_a_storage_with_snapshots_beats_a_larger_one_without() -> None:
     sizes = (("thick", False, 9), ("thin", True, 2), ("local", True, 1))
     assert plan.best_storage(plan.Candidate(*each) for each in sizes) == "thin"
     assert [plan.best_bridge(each) for each in (["br0", "vmbr0"], ["lan", "dmz"], [])] == ["vmbr0", "dmz", ""]
+    assert plan.best_bridge(["docker0", "lxcbr0", "vmbr1"]) == "vmbr1"
+    assert plan.best_bridge(["docker0", "br-0123456789ab"]) == ""
 
 
 def test_a_pool_with_room_beats_a_larger_system_disk() -> None:

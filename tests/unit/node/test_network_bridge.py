@@ -24,7 +24,7 @@ from network_world import (
 )
 
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.network.bridge import WIRELESS, Facts, FirstBridge, announcement, plan
+from kvorum.network.bridge import WIRELESS, Facts, FirstBridge, announcement, caution, plan
 from kvorum.network.config import change, with_port_identity
 from kvorum.network.interfaces import Interfaces
 from kvorum.network.kernel import Address, Link
@@ -33,7 +33,8 @@ from kvorum.network.sources import Sourced
 from kvorum.network.tools import lacks
 
 BRIDGE_LINES = (
-    "\tbridge-ports eno1\n\tbridge-stp off\n\tbridge-fd 0\n\tbridge-ports-condone-regex ^tap[0-9]+i[0-9]+\n"
+    "\tbridge-ports eno1\n\tbridge-stp off\n\tbridge-fd 0\n"
+    "\tbridge-ports-condone-regex ^(tap|veth)[0-9]+i[0-9]+\n"
     f"\tbridge-waitport 60 eno1\n\tbridge-hw {MAC}\n\thwaddress {MAC}\n"
 )
 
@@ -132,7 +133,8 @@ def test_a_second_run_changes_nothing(text: str, included: str) -> None:
     ("text", "links", "options", "message"),
     [
         (HEAD, [CARD], {"included": "iface eno1 inet dhcp\n"}, "in /etc/network/interfaces.d/setup"),
-        (HEAD, [CARD], {"manager": "NetworkManager"}, "NetworkManager manages 'eno1'"),
+        (HEAD, [CARD], {"manager": "dhcpcd.service"}, "dhcpcd.service manages 'eno1'"),
+        (DHCP, [CARD], {"manager": "netplan"}, "both netplan and /etc/network/interfaces"),
         (DHCP, [CARD], {"manager": WIRELESS}, "'eno1' is a Wi-Fi card"),
         (HEAD, [CARD], {}, "has an address that /etc/network/interfaces does not give it"),
         (DHCP, [replace(CARD, mac="")], {}, "not an Ethernet card"),
@@ -202,3 +204,21 @@ def test_a_bridge_has_the_mac_address_of_its_card_unless_another_is_set(
     old = Interfaces.parse(text + (f" hwaddress {old_mac}\n" if old_mac else ""))
     new = change(old, "vmbr0", {"type": "bridge", "bridge_ports": tuple(ports.split())})
     assert options_of(with_port_identity(old, new, "vmbr0", [CARD, SPARE]), "vmbr0").get("hwaddress") == mac
+
+
+@pytest.mark.parametrize(
+    ("addresses", "foreign", "expected"),
+    [
+        ("192.168.1.5/24 2a00::5/64", "", ""),
+        ("100.64.0.5/10", "", ""),
+        ("fd00::5/64 fe80::5/64", "", ""),
+        ("11.0.0.5/32 10.0.0.5/8", "netplan", "public"),
+        ("2a00::5/64 169.254.0.5/16", "", "public"),
+        ("192.168.1.5/24", WIRELESS, "wireless"),
+    ],
+)
+def test_a_public_address_and_wifi_speak_against_a_bridge(
+    addresses: str, foreign: str, expected: str
+) -> None:
+    card = replace(CARD, addresses=tuple(Address(ip_interface(each)) for each in addresses.split()))
+    assert caution(Facts(Interfaces.parse(HEAD), (), running(card, SPARE), {"eno1": foreign})) == expected

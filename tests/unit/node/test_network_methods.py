@@ -85,7 +85,7 @@ async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file
     assert file.read_text() == TEXT, "the running configuration is untouched"
     assert pending(file) == TEXT + (
         "\nauto vmbr1\niface vmbr1 inet static\n\tbridge-ports none\n\tbridge-stp off\n\tbridge-fd 0\n"
-        "\tbridge-ports-condone-regex ^tap[0-9]+i[0-9]+\n\taddress 192.0.2.1/24\n#lab\n"
+        "\tbridge-ports-condone-regex ^(tap|veth)[0-9]+i[0-9]+\n\taddress 192.0.2.1/24\n#lab\n"
     )
     rows, page = await listing(ctx)
     assert rows["vmbr1"]["cidr"] == "192.0.2.1/24" and rows["vmbr1"]["comments"] == "lab\n"

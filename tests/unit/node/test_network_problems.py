@@ -14,12 +14,16 @@ from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC,
 
 from kvorum.core.problems import Object, Problem
 from kvorum.guests import registry
+from kvorum.network.config import KEEP_TAPS
 from kvorum.network.host import NetworkHost
 from kvorum.network.interfaces import Interfaces
 from kvorum.network.kernel import Link, _with_vlans
 from kvorum.network.tools import Tools
-from kvorum.node.network_problems import CHECK, problems_of
+from kvorum.node.network_problems import CHECK, blocked_bridges, problems_of
 
+KEPT = BRIDGED + "".join(f"\t{key} {value}\n" for key, value in KEEP_TAPS.items())
+ONLY_TAPS = BRIDGED + "\tbridge-ports-condone-regex ^tap[0-9]+i[0-9]+\n"
+VETH = Link(10, "veth200i0", kind="veth", master=4)
 LOOSE = replace(PORT, master=None)
 AWARE, TAGGED, PLAIN = replace(BRIDGE, vlan_aware=True), replace(TAP, untagged=20), replace(PORT, untagged=1)
 
@@ -48,8 +52,13 @@ def problems(text: str, links: list[Link], tools: Tools = ONE, *bridges: str) ->
         (BRIDGED, [LOOSE, BRIDGE], Tools(""), []),
         (BRIDGED, [PLAIN, AWARE, TAGGED], ONE, ["bridge-without-vlans"]),
         (BRIDGED, [PLAIN, AWARE, replace(TAP, untagged=1, tagged=((2, 4094),))], ONE, []),
-        (BRIDGED, [replace(PLAIN, tagged=((2, 10),)), AWARE, TAGGED], TWO, []),
-        (BRIDGED, [replace(PORT, untagged=20), AWARE, TAGGED], TWO, []),
+        (KEPT, [replace(PLAIN, tagged=((2, 10),)), AWARE, TAGGED], TWO, []),
+        (KEPT, [PORT, BRIDGE, TAP, VETH], TWO, []),
+        (ONLY_TAPS, [PORT, BRIDGE, TAP], TWO, []),
+        (ONLY_TAPS, [PORT, BRIDGE, VETH], ONE, []),
+        (ONLY_TAPS, [PORT, BRIDGE, VETH], TWO, ["bridge-loses-guests"]),
+        (BRIDGED, [PORT, BRIDGE, TAP], TWO, ["bridge-loses-guests"]),
+        (KEPT, [replace(PORT, untagged=20), AWARE, TAGGED], TWO, []),
         ("", [AWARE, TAGGED], Tools(""), []),
     ],
 )
@@ -121,3 +130,30 @@ def test_a_bond_names_its_dead_and_missing_cards(carriers, expected) -> None:
         "iface bond0 inet manual\n\tbond-slaves eth0 eth1\n", [Link(19, "bond0", "bond"), *cards]
     )
     assert [(p.severity, p.values["ports"]) for p in found if p.code == "bond-card-down"] == expected
+
+
+DOCKER = "-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 ! -o docker0 -j ACCEPT\n"
+
+
+@pytest.mark.parametrize(
+    ("rules", "count"),
+    [
+        (DOCKER, 1),
+        (DOCKER + "-A INPUT -i vmbr0 -j ACCEPT\n-A ts-forward -o tailscale0 -j ACCEPT", 1),
+        (DOCKER + "-A FORWARD -i vmbr0 ! -o vmbr0 -j ACCEPT", 1),
+        (DOCKER + "-A DOCKER-USER -i vmbr0 -o vmbr0 -j ACCEPT", 0),
+        (DOCKER + "-A FORWARD -m physdev --physdev-is-bridged -j ACCEPT", 0),
+        (DOCKER.replace("DROP", "ACCEPT"), 0),
+    ],
+)
+def test_dockers_policy_is_a_problem_until_a_rule_lets_the_guests_pass(rules: str, count: int) -> None:
+    found = list(blocked_bridges("n1", ["vmbr0"], {"iptables": rules}))
+    assert len(found) == count
+    for problem in found:
+        rules += "\n" + str(problem.values["command"]).removeprefix("iptables ")
+        assert not list(blocked_bridges("n1", ["vmbr0", "vmbr1v5"], {"iptables": rules}))
+
+
+def test_a_node_on_wifi_is_told_what_its_guests_can_do() -> None:
+    (problem,) = problems_of("n1", Interfaces.parse(""), ONE, running(CARD), {}, against="wireless")
+    assert problem.code == "no-bridge-advised" and "--net0 virtio" in problem.remedy

@@ -78,12 +78,17 @@ def test_a_fresh_server_gets_all_steps_under_its_new_name() -> None:
 
 def test_the_same_answers_do_nothing_the_second_time() -> None:
     assert steps(DONE, ALL) == []
-    for mark in ("192.0.2.9", ":".join(["ab"] * 32)):
-        assert steps(replace(MEMBER, identifiers=[mark]), f'[cluster]\ntoken = "{TOKEN}"') == []
+    assert steps(replace(MEMBER, identifiers=[":".join(["ab"] * 32)]), f'[cluster]\ntoken = "{TOKEN}"') == []
     assert steps(MEMBER, '[cluster]\njoin = "N2.example.com"') == []
     in_group = Pool("lvmthin", "local-lvm", "vg0")
     made = replace(DONE, pools=[in_group], storages=[replace(THIN, options=in_group.options)])
     assert steps(made, '[storage]\nvolume-group = "vg0"') == []
+
+
+@pytest.mark.parametrize("login", [f'token = "{TOKEN}"', f'join = "n2"\nfingerprint = "{"AB:" * 31}AB"'])
+def test_another_cluster_with_the_same_names_and_addresses_is_not_taken_for_joined(login: str) -> None:
+    with pytest.raises(SetupError, match="match none of its members"):
+        steps(replace(MEMBER, identifiers=["192.0.2.9", ":".join(["CD"] * 32)]), f"[cluster]\n{login}")
 
 
 def test_a_disk_of_another_volume_group_does_not_pass_for_done() -> None:

@@ -2271,6 +2271,7 @@ export interface Answers {
         bridge: string;
         card: string;
         obstacle: string;
+        caution?: "" | "public" | "wireless";
         cluster: string;
         members: Array<string>;
         identifiers: Array<string>;

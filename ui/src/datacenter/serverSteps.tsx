@@ -52,8 +52,9 @@ export function useServerSteps(node: string, isShown: boolean): { steps: FirstSt
     setStarted(true);
     follow(upid);
   };
-  const { bridge, card, storages, sources } = proposal;
+  const { bridge, card, caution, storages, sources } = proposal;
   const button = (name: string, content: ReactNode) => <Act name={name} onClick={() => open(content)} />;
+  const offer = card ? t.bridgeText(card) : t.noCard;
   const steps: FirstStep[] = [];
   if (proposal.needs_address)
     steps.push({
@@ -78,9 +79,10 @@ export function useServerSteps(node: string, isShown: boolean): { steps: FirstSt
   steps.push({
     name: "bridge",
     title: <a href={hrefOf({ view: "node", node, tab: "network" })}>{t.bridge}</a>,
-    text: bridge ? t.bridgeDone(bridge) : card ? t.bridgeText(card) : t.noCard,
+    text: bridge ? t.bridgeDone(bridge) : caution ? `${t.cautions[caution]} ${t.withoutBridge}` : offer,
     isDone: bridge !== "",
     button:
+      !caution &&
       card &&
       button(
         problems.bridge,

@@ -152,6 +152,12 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} wurde ohne KVM gestartet und läuft etwa zehnmal langsamer als möglich.|Starten Sie die VM neu.",
     "no-bridge":
       "Knoten {node} hat keine Bridge. Seine Gäste erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
+    "no-bridge-advised":
+      "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM mit „--net0 virtio“ ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erlaubt ein Kabelnetz weitere MAC-Adressen, führen Sie „pvenode network bridge --card KARTE“ aus.",
+    "bridge-blocked":
+      "Wegen Docker verwirft {program} auf {node} die Pakete der Gäste an {bridge}.|Führen Sie dort „{command}“ aus. Tragen Sie den Befehl für spätere Starts mit „systemctl edit docker“ als ExecStartPre= unter [Service] ein.",
+    "bridge-loses-guests":
+      "Der Befehl „ifreload“ kann auf {node} laufende Gäste von der Bridge {bridge} trennen.|Setzen Sie in /etc/network/interfaces für {bridge} die Zeile „{line}“.",
     "guest-bridge-missing":
       "{guest} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie dem Gast eine andere.",
     "bridge-port-missing":

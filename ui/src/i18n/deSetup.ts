@@ -13,6 +13,13 @@ export const deSetup: Shape<typeof enSetup> = {
   bridgeText: (card) => `Eine Bridge auf ${card} verbindet sie. Der Server behält seine Adressen.`,
   bridgeDone: (bridge) => `Gäste nutzen die Bridge ${bridge}.`,
   noCard: "Keine Netzwerkkarte bietet sich an. Legen Sie die Bridge im Netzwerk des Knotens an.",
+  cautions: {
+    public:
+      "Für eine öffentliche Adresse schlägt Kvorum keine Bridge vor: Die meisten Hoster sperren Server, deren Gäste eigene MAC-Adressen senden.",
+    wireless: "Der Server hängt im WLAN, und das lässt sich nicht in eine Bridge aufnehmen.",
+  },
+  withoutBridge:
+    "Eine VM, deren Karte keine Bridge hat, kommt ins Netz, ist aber nicht erreichbar. Container haben kein Netz.",
   storage: "Storage mit Snapshots anlegen",
   storageText: (source) => `Gäste bekommen schnelle Snapshots und Klone. Platz ist auf ${source}.`,
   storageDone: (storages) => `Die Disks der Gäste haben Platz auf ${storages}.`,

@@ -10,6 +10,13 @@ export const enSetup = {
   bridgeText: (card: string) => `A bridge on ${card} connects them. The server keeps its addresses.`,
   bridgeDone: (bridge: string) => `Guests use the bridge ${bridge}.`,
   noCard: "No network card can be proposed. Create the bridge in the node's network.",
+  cautions: {
+    public:
+      "No bridge is proposed on a public address: most providers cut off a server whose guests send their own MAC addresses.",
+    wireless: "The server is on Wi-Fi, which can't be part of a bridge.",
+  },
+  withoutBridge:
+    "A VM whose card has no bridge reaches the network, but can't be reached. Containers have no network.",
   storage: "Make a storage with snapshots",
   storageText: (source: string) => `Guests get quick snapshots and clones. There is room on ${source}.`,
   storageDone: (storages: string) => `Guests' disks have room on ${storages}.`,

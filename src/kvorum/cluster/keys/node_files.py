@@ -13,7 +13,7 @@ import psutil
 
 from kvorum.cluster.keys import certificates
 from kvorum.cluster.keys.certificates import Pair
-from kvorum.cluster.keys.page_certificate import FORMER, active_certificate_name, former_files
+from kvorum.cluster.keys.page_certificate import FORMER, NODE, OWN, active_certificate_name, former_files
 from kvorum.core.paths import Paths
 from kvorum.store import Edit, MakeDirectory, Store, edit_files
 
@@ -108,6 +108,12 @@ def node_fingerprint(store: Store, node: str) -> str:
     """Returns the SHA-256 fingerprint of the certificate that a node's web interface uses, or "" if none."""
     file = store.read(f"nodes/{node}/{active_certificate_name(store, node)}.pem")
     return certificates.fingerprint(file.data) if file else ""
+
+
+def node_fingerprints(store: Store, node: str) -> list[str]:
+    """Returns the fingerprints of all of a node's certificates, also of those that are not in use."""
+    files = (store.read(f"nodes/{node}/{name}.pem") for name in (OWN, FORMER, NODE))
+    return [certificates.fingerprint(file.data) for file in files if file]
 
 
 def _add_missing_files(

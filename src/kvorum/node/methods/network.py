@@ -7,7 +7,9 @@ when ``reload`` applies it.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+from collections.abc import Collection
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
@@ -49,9 +51,10 @@ from kvorum.network import (
 from kvorum.network.apply import CURRENT, PENDING, NetworkChange
 from kvorum.network.host import NetworkHost
 from kvorum.network.interfaces import Interfaces, InterfacesError
-from kvorum.network.rules import NAME_MAX, check, check_unused
+from kvorum.network.managers import NETWORK, PROFILE
+from kvorum.network.rules import NAME_MAX, check, check_unused, member_devices, options_of
 from kvorum.network.sources import Sourced, refuse_sourced, sourced, with_sourced
-from kvorum.network.steps import interrupted
+from kvorum.network.steps import Running, interrupted
 from kvorum.node import network_problems
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
 
@@ -481,14 +484,19 @@ async def create_bridge(ctx: Context, p: NewBridge) -> Work:
     The bridge gets the card's MAC address and its static or DHCP settings. The node checks by itself that it
     has the same addresses and connections as before, and otherwise restores the old configuration. The client
     need not confirm the change, or stay connected. If the bridge already exists, nothing changes.
+
+    If NetworkManager, systemd-networkd or netplan manages the card, the bridge goes into new files of
+    NetworkManager or systemd-networkd. A card with a public address causes a warning.
     """
     files, host, change = ctx.service(HostFiles), ctx.service(NetworkHost), ctx.service(NetworkChange)
     change.refuse_if_busy()
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
-    file, running = Interfaces.parse(current), await host.running()
-    included = await asyncio.to_thread(sourced, files, file)
-    foreign = await asyncio.to_thread(host.foreign, running.links.values())
-    planned = network_bridge.plan(network_bridge.Facts(file, included, running, foreign), p.bridge, p.card)
+    facts = await host.facts(files, current)
+    running, planned = facts.running, network_bridge.plan(facts, p.bridge, p.card)
+    if caution := network_bridge.caution(facts, planned.card):
+        ctx.warnings.append(f"{network_bridge.CAUTIONS[caution]}; ask yours before a guest uses {p.bridge}")
+    if planned.manager:
+        return await _managed_bridge(ctx, p, planned, running)
     if planned.text is not None:
         if pending not in (None, current):
             raise Conflict(
@@ -513,6 +521,24 @@ async def create_bridge(ctx: Context, p: NewBridge) -> Work:
                 )
             finally:
                 ctx.services.checks.run_soon(network_problems.CHECK)
+        log.line(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+
+    return Work("srvreload", "networking", run)
+
+
+async def _managed_bridge(
+    ctx: Context, p: NewBridge, planned: network_bridge.FirstBridge, running: Running
+) -> Work:
+    await _refuse_under_ha(ctx, "", "", [planned.card])
+    new = await ctx.service(NetworkHost).managed_bridge(planned.manager, p.bridge, planned.card, running)
+
+    async def run(log: TaskLog) -> None:
+        log.line(network_bridge.announcement(running, p.bridge, planned.card))
+        try:
+            await ctx.service(NetworkChange).add_bridge(new, log, p.revert_after)
+        finally:
+            ctx.services.checks.run_soon(network_problems.CHECK)
+        log.line(f"from now on, change the addresses in /etc/{next(iter(new.files))}")
         log.line(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
 
     return Work("srvreload", "networking", run)
@@ -563,6 +589,8 @@ async def _stage(
     The interface is checked against the new interfaces file, the included files and the existing devices.
     """
     refuse_sourced(included, p.iface)
+    ports = member_devices(options_of(new, p.iface))
+    await asyncio.to_thread(_refuse_managed, ctx.service(HostFiles), p.iface, *ports)
     links = (await ctx.service(NetworkHost).running()).links.values()
     existing = {str(row["iface"]) for row in network.rows(links)}
     existing.update(name for source in included for name in source.file.names())
@@ -572,8 +600,24 @@ async def _stage(
     await durable.in_thread(ctx.service(HostFiles).write, PENDING, new.render())
 
 
-async def _refuse_under_ha(ctx: Context, current: str, new: str) -> None:
-    """Refuse a change that interrupts all of this node's Corosync links while HA is armed."""
+def _refuse_managed(files: HostFiles, *names: str) -> None:
+    """Refuse a bridge or port that Kvorum has given to another manager. Two programs would fight over it."""
+    for name in names:
+        for path in (NETWORK.format(name), PROFILE.format(name)):
+            if os.path.lexists(files.etc / path):
+                raise ParameterError(
+                    {
+                        "iface": f"'{name}' is configured in /etc/{path}, which can't be changed here; "
+                        "edit that file"
+                    }
+                )
+
+
+async def _refuse_under_ha(ctx: Context, current: str, new: str, cards: Collection[str] = ()) -> None:
+    """Refuse a change that interrupts all of this node's Corosync links while HA is armed.
+
+    The change goes from the interfaces file ``current`` to ``new``, and also interrupts ``cards``.
+    """
     configuration = ctx.store.read("corosync.conf")
     if configuration is None or len(ctx.store.membership.members) < 2 or not ctx.service(Fencing).armed():
         return
@@ -582,7 +626,7 @@ async def _refuse_under_ha(ctx: Context, current: str, new: str) -> None:
     running = await host.running()
     names = interrupted(old_file, new_file, await asyncio.to_thread(host.tools), running)
     node = Configuration.read(configuration.text).node(ctx.store.node)
-    if node and (carriers := running.carriers(node.addresses.values())) and carriers <= set(names):
+    if node and (carriers := running.carriers(node.addresses.values())) and carriers <= {*names, *cards}:
         raise Conflict(
             f"the change interrupts the cluster's connection over {', '.join(sorted(carriers))}, so HA "
             f"could reset node '{node.name}'; run 'ha-manager crm-command disarm-ha freeze' first, and wait "

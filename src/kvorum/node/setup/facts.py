@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from kvorum.network.bridge import Caution
+
 StorageType = Literal["lvmthin", "zfspool"]
 
 
@@ -84,6 +86,7 @@ class Network:
     """The card on which a bridge would be made."""
     obstacle: str = ""
     """Why no card is proposed."""
+    caution: Caution = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from kvorum.cluster.join.join_token import JoinToken, parse_token
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import visible
-from kvorum.network.bridge import DEFAULT_BRIDGE
+from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers, StorageAnswers
 from kvorum.node.setup.facts import StorageType
 from kvorum.node.setup.proposal import GIB, Proposal, SetupSource, is_own_name
@@ -66,7 +66,13 @@ def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> l
 
 
 def remarks(proposal: Proposal, answers: Answers) -> Iterator[str]:
-    """Yields a sentence for each answer that is neither checked nor used."""
+    """Yields a sentence for each answer that is risky, or neither checked nor used."""
+    if (
+        proposal.get("caution") == "public"
+        and proposal["card"]
+        and answers.bridge in (None, True, "", proposal["card"])
+    ):
+        yield f"{CAUTIONS['public']}; unless yours allows them, write bridge = false"
     if proposal["bridge"] and isinstance(card := answers.bridge, str) and card:
         yield (
             f"this server already has the bridge {proposal['bridge']}, so the card '{visible(card)}' is "
@@ -160,11 +166,12 @@ def _token(wanted: ClusterAnswers) -> JoinToken:
 
 
 def _has_joined(proposal: Proposal, wanted: ClusterAnswers) -> bool:
-    """Returns whether the answers name a member of this server's cluster. Any one of its marks will do."""
-    marks = [wanted.join, wanted.join.partition(".")[0], wanted.fingerprint]
-    if wanted.token:
-        token = _token(wanted)
-        marks += [token.fingerprint, token.address, *token.links.values()]
+    """Returns whether the answers name a member of this server's cluster.
+
+    A fingerprint decides alone, because other clusters have the same names and private addresses.
+    """
+    fingerprint = _token(wanted).fingerprint if wanted.token else wanted.fingerprint
+    marks = [fingerprint] if fingerprint else [wanted.join, wanted.join.partition(".")[0]]
     known = {text.lower() for text in (*proposal["members"], *proposal["identifiers"])}
     return len(proposal["members"]) > 1 and any(mark.lower() in known for mark in marks)
 
@@ -176,7 +183,8 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
     if current and (wanted.create == current or (joins and _has_joined(proposal, wanted))):
         return
     if current:
-        raise SetupError(f"this server already has the cluster '{current}'; 'pvecm leave' ends that")
+        other = ", and the answers match none of its members" if joins else ""
+        raise SetupError(f"this server already has the cluster '{current}'{other}; 'pvecm leave' ends that")
     if wanted.create:
         _check_name(wanted.create, "a cluster", MAX_CLUSTER_NAME)
         yield Step(

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from kvorum.cluster.keys.node_files import default_address
+from kvorum.network.bridge import Caution
 from kvorum.node.setup.facts import Disk, Facts, Pool, StorageType
 
 GIB = 1 << 30
@@ -55,6 +56,8 @@ class Proposal(TypedDict):
     card: str
     """The card for a new bridge. Without ``bridge`` and ``card``, ``obstacle`` has the reason."""
     obstacle: str
+    caution: NotRequired[Caution]
+    """What speaks against a bridge. With a caution, ``card`` is possible but not proposed."""
     cluster: str
     members: list[str]
     identifiers: list[str]
@@ -84,6 +87,7 @@ def propose(facts: Facts) -> Proposal:
         bridge=network.bridge,
         card="" if network.bridge else network.card,
         obstacle="" if network.bridge else network.obstacle,
+        caution="" if network.bridge else network.caution,
         cluster=facts.cluster,
         members=list(facts.members),
         identifiers=list(facts.identifiers),

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvorum.cluster.keys.node_files import local_addresses, node_fingerprint
+from kvorum.cluster.keys.node_files import local_addresses, node_fingerprints
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
@@ -17,8 +17,6 @@ from kvorum.core.host_files import HostFiles
 from kvorum.network import bridge as network_bridge
 from kvorum.network.apply import CURRENT
 from kvorum.network.host import NetworkHost
-from kvorum.network.interfaces import Interfaces
-from kvorum.network.sources import sourced
 from kvorum.node.disks import guard, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.inventory import Row
@@ -61,8 +59,7 @@ class Survey:
             identifiers=[
                 text
                 for node in members
-                for text in (*node.addresses.values(), node_fingerprint(store, node.name))
-                if text
+                for text in (*node.addresses.values(), *node_fingerprints(store, node.name))
             ],
             disks=disks_of(rows),
             groups=groups,
@@ -93,10 +90,8 @@ class Survey:
             bridge=next(iter(guest_bridges(running)), ""),
         )
         try:
-            file = Interfaces.parse(await asyncio.to_thread(self.files.read, CURRENT))
-            included = await asyncio.to_thread(sourced, self.files, file)
-            foreign = await asyncio.to_thread(self.host.foreign, running.links.values())
-            facts = network_bridge.Facts(file, included, running, foreign)
+            facts = await self.host.facts(self.files, await asyncio.to_thread(self.files.read, CURRENT))
+            network = replace(network, caution=network_bridge.caution(facts))
             return replace(network, card=network_bridge.plan(facts, network_bridge.DEFAULT_BRIDGE, None).card)
         except ParameterError as error:
             return replace(network, obstacle="; ".join(error.errors.values()))

@@ -191,7 +191,8 @@ class Launcher:
             if manager.qemu(vmid) is guest:
                 reason = (
                     f"its card {nic.mac} used none within {launch.wait_s:g} s; look at its console, and "
-                    f"check that the bridge '{nic.bridge}' reaches a DHCP server"
+                    f"check that the bridge '{nic.bridge}' reaches a DHCP server, and what "
+                    "'pvenode problems' says"
                 )
         if not address:
             text = f"the address of VM {vmid} is unknown, because {reason}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
@@ -50,8 +51,11 @@ def best_storage(candidates: Iterable[Candidate]) -> str:
 
 
 def best_bridge(bridges: Collection[str]) -> str:
-    """Returns the default bridge if it is among these, or else the first; or "" for none."""
-    return DEFAULT_BRIDGE if DEFAULT_BRIDGE in bridges else min(bridges, default="")
+    """Returns the first vmbr, or else another bridge; or "" for none. Docker's bridges have no DHCP."""
+    usable = (name for name in bridges if not re.fullmatch(r"docker(\d+|_gwbridge)|br-[0-9a-f]{12}", name))
+    return min(
+        usable, key=lambda name: (name != DEFAULT_BRIDGE, not name.startswith("vmbr"), name), default=""
+    )
 
 
 def snapshot_format(capabilities: Capabilities, default: str) -> str:
