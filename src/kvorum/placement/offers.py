@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.fit import Offer
@@ -40,11 +41,7 @@ def encode(offer: Offer) -> bytes:
 
 def decode(published: Mapping[str, bytes]) -> dict[str, Offer]:
     """Returns each node's offer, from the result of ``Store.published``."""
-    offers = {}
-    for node, data in published.items():
-        with contextlib.suppress(msgspec.MsgspecError, zlib.error):  # a later version may use another format
-            offers[node] = msgspec.msgpack.decode(zlib.decompress(data), type=Offer)
-    return offers
+    return lenient.by_node(published, lenient.from_compressed, Offer)
 
 
 def read(store: Store) -> dict[str, Offer]:

@@ -70,6 +70,7 @@ from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.server.activation import Base, Part, together
+from kvorum.server.components import FirstBorrower
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.storage.renames import Renames
 from kvorum.store import Severity
@@ -127,9 +128,12 @@ def replication(base: Base) -> Part:
         spent,
     )
     _watch_replicas(base, get(Conditions))
+    others = [
+        each for each in base.participants if each is not failures and not isinstance(each, FirstBorrower)
+    ]
     base.participants[:] = [
-        marks, Requirements(store, storages), PrimaryGuard(manager, keeper, get(Recoveries)), failures,
-        get(FailedPrimaries), sessions, borrowers, get(Descent),
+        *others, marks, Requirements(store, storages), PrimaryGuard(manager, keeper, get(Recoveries)),
+        failures, get(FailedPrimaries), sessions, borrowers, get(Descent),
     ]  # fmt: skip
     get(Recovery).add(keeper.finisher, failovers.finisher, rollback.finisher, tests.finisher)
     return part

@@ -19,7 +19,7 @@ from kvorum.cluster.links import pending_change
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
 from kvorum.firewall import model, stored
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
 from kvorum.lifecycle.manager import GuestManager
@@ -55,6 +55,14 @@ async def test_a_file_activates_its_components(tmp_path: Path, path: str) -> Non
     store = MemoryStore("n1")
     await store.write(path, "lvm: big\n\tvgname big\n")
     assert TRIGGERS[path] <= daemon_in(tmp_path, store, lazy=True).services.get(Components).active.keys()
+
+
+async def test_no_component_removes_the_participant_of_another(tmp_path: Path) -> None:
+    components = daemon_in(tmp_path, MemoryStore("n1"), lazy=True).services.get(Components)
+    components._base.participants.append(earlier := Participant())
+    for name in COMPONENTS:
+        components.activate(name)
+    assert earlier in components._base.participants
 
 
 async def test_each_service_activates_the_component_that_builds_it(tmp_path: Path) -> None:
