@@ -36,7 +36,17 @@ def current_state(world: World) -> State:
     offline = [name for name in world.votes if name not in world.online]
     for path in ("corosync.conf", "nodes/pve/former-ssl.pem"):
         state["store", path] = {"path": path, "version": 1, "told": [dict(world.votes), world.certificate]}
-    state["store", "user.cfg"] = {"path": "user.cfg", "version": 1, "told": [world.users_version]}
+    files = {
+        "user.cfg": (world.users_version, world.pools),
+        "storage.cfg": world.storage_entries,
+        "replication.cfg": world.replication,
+        "jobs.cfg": (world.backup_jobs, world.sync_jobs),
+        "ha/resources.cfg": world.ha.resources,
+        "ha/rules.cfg": world.ha.rules,
+        "failures.jsonl": world.ha.failures,
+    }
+    for path, entries in files.items():
+        state["store", path] = {"path": path, "version": 1, "told": repr(entries)}
     membership = {
         "name": "home" if world.clustered else None,
         "told": bool(world.device),

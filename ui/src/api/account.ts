@@ -2,7 +2,7 @@
 
 import type { Answer, Known } from "./answers";
 import { call, type Verb } from "./client";
-import { liveData, useLive } from "./live";
+import { outdate, useLive } from "./live";
 import { userPath } from "./paths";
 import { createKey, type NewKeyOptions } from "./securityKeys";
 
@@ -84,6 +84,6 @@ async function change<V extends Verb, Path extends string>(
 ): Promise<Answer<Path, V>> {
   const answer = call<V, Path>(verb, path, parameters);
   await answer;
-  void liveData.invalidateQueries({ queryKey: [QUERY_KEY] });
+  void outdate({ queryKey: [QUERY_KEY] });
   return answer;
 }

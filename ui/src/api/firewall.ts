@@ -4,7 +4,7 @@ import { useQueries, useQuery } from "@tanstack/react-query";
 import type { Answer, Merged, Row } from "./answers";
 import { ApiError, call, type Parameters } from "./client";
 import { setOptions } from "./guest";
-import { liveData, readConfig, useLive } from "./live";
+import { outdate, readConfig, useLive } from "./live";
 import { guestPath, nodePath, type GuestPlace } from "./paths";
 
 export const CLUSTER = { level: "cluster", path: "/cluster/firewall" } as const;
@@ -212,7 +212,7 @@ const hasCode = (error: unknown, code: string): error is ApiError =>
 export const isLockout = (error: unknown): error is ApiError => hasCode(error, "firewall-cuts-access");
 export const isTrialOver = (error: unknown): boolean => hasCode(error, "firewall-trial-over");
 
-const refresh = (queryKey: readonly string[]) => liveData.invalidateQueries({ queryKey });
+const refresh = (queryKey: readonly string[]) => outdate({ queryKey });
 
 /**
  * Makes a change. With `check`, the server refuses it if it would lock the user out.

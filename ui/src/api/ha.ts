@@ -3,7 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import type { Having, Item, Row } from "./answers";
 import { call, joinErrors, type Parameters } from "./client";
-import { callAndRefresh, liveData, POLL_MS, useLive, type Live } from "./live";
+import { callAndRefresh, outdate, POLL_MS, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
 import { readWarnings, type Warning } from "./warnings";
 
@@ -115,7 +115,7 @@ export async function enableHaOn(nodes: readonly string[]): Promise<void> {
 }
 
 function refreshAfterReport(): void {
-  setTimeout(() => void liveData.invalidateQueries({ queryKey: ["ha"] }), REPORT_MS);
+  setTimeout(() => void outdate({ queryKey: ["ha"] }), REPORT_MS);
 }
 /** Roughly how long the HA services need for their next report, which no event announces. */
 const REPORT_MS = 3_000;

@@ -4,7 +4,7 @@
  * again. Without an event stream, the page polls every few seconds.
  */
 
-import { QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
+import { QueryClient, useQuery, type QueryFilters, type UseQueryResult } from "@tanstack/react-query";
 import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
@@ -51,6 +51,18 @@ export const liveData = new QueryClient({
   },
 });
 
+/** Marks answers as outdated, and requests the visible ones again. */
+export function outdate(filters: QueryFilters): Promise<void> {
+  // The cache doesn't repeat a first or unwatched request that is under way, though it may miss the change.
+  for (const query of liveData.getQueryCache().findAll({ ...filters, fetchStatus: "fetching" })) {
+    if (query.state.data !== undefined && query.isActive()) continue;
+    const again = () =>
+      liveData.invalidateQueries({ queryKey: query.queryKey, exact: true }, { cancelRefetch: false });
+    void query.promise?.then(again, () => undefined);
+  }
+  return liveData.invalidateQueries(filters);
+}
+
 /** Keeps all data up to date until the returned function is called. */
 export function keepFresh(): () => void {
   return listen({ events: applyEvents, refetch: () => void refreshAll(), retry: retryFailed });
@@ -58,7 +70,7 @@ export function keepFresh(): () => void {
 
 /** Requests all visible data again, after a change or when events may have been missed. */
 export async function refreshAll(): Promise<void> {
-  await liveData.invalidateQueries({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
+  await outdate({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
 }
 
 /** Sends a request that changes something, and returns its answer. Refreshes all data after a success. */
@@ -86,7 +98,7 @@ export function startTask<V extends Verb, Path extends string>(
 }
 
 function retryFailed(): void {
-  void liveData.invalidateQueries({ predicate: (query) => query.state.status === "error" });
+  void outdate({ predicate: (query) => query.state.status === "error" });
 }
 
 /**
@@ -265,8 +277,7 @@ function applyEvents(events: ServerEvent[]): void {
   if (!heldFigures.isEmpty) figuresTimer ??= setTimeout(showFigures, FIGURES_MS);
   update<TaskRow>("tasks", (rows) => applyTasks(rows, changes));
   update<ClusterStatusRow>("status", (rows) => applyMembership(rows, changes));
-  for (const queryKey of staleKeys(oldRows, changes, reportedStatus))
-    void liveData.invalidateQueries({ queryKey });
+  for (const queryKey of staleKeys(oldRows, changes, reportedStatus)) void outdate({ queryKey });
   for (const change of changes) if (change.name === "resource") refreshNodeStatus(change.data.id);
 }
 
@@ -284,7 +295,7 @@ function refreshNodeStatus(id: string): void {
   const [kind, node] = id.split("/");
   const updatedAt = kind === "node" ? liveData.getQueryState(["node", node])?.dataUpdatedAt : undefined;
   if (updatedAt !== undefined && Date.now() - updatedAt > NODE_STATUS_MS) {
-    void liveData.invalidateQueries({ queryKey: ["node", node] });
+    void outdate({ queryKey: ["node", node] });
   }
 }
 
@@ -310,7 +321,7 @@ export function useGuest<T>(
     placeholderData: (previous, query) => (query?.queryKey[1] === vmid ? previous : undefined),
     retryDelay: GUEST_RETRY_MS,
     retry: (tries) => {
-      void liveData.invalidateQueries({ queryKey: ["resources"] });
+      void outdate({ queryKey: ["resources"] });
       return tries < GUEST_RETRIES;
     },
   });

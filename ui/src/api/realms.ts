@@ -3,7 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import type { Known, Row } from "./answers";
 import { call, type Parameters, type Verb } from "./client";
-import { callAndRefresh, liveData, REALMS_KEY } from "./live";
+import { callAndRefresh, outdate, REALMS_KEY } from "./live";
 
 const JOBS_PATH = "/cluster/jobs/realm-sync";
 /** The polling interval for sync jobs, whose runs have no events. */
@@ -24,7 +24,7 @@ async function changeRealms<V extends Verb, Path extends string>(
   parameters?: Parameters,
 ): Promise<void> {
   await call<V, Path>(verb, path, parameters);
-  void liveData.invalidateQueries({ queryKey: [REALMS_KEY] });
+  void outdate({ queryKey: [REALMS_KEY] });
 }
 
 /** A row of GET /cluster/jobs/realm-sync. Times are Unix seconds. */
