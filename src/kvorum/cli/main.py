@@ -195,6 +195,10 @@ class _Run:
             from kvorum.cli.upgrade_question import confirm_upgrade
 
             confirm_upgrade(client, str(parameters["node"]))
+        if (entry.program, entry.name) == ("pvecm", "selftest") and sys.stdin.isatty():
+            from kvorum.cli.selftest_question import confirmation
+
+            parameters |= confirmation(client, parameters)
         if any(parameter.ask or parameter.confirm for parameter in entry.method.parameters.values()):
             from kvorum.cli.ask import confirmed_values, missing_answers
 

@@ -45,7 +45,8 @@ class Feature(NamedTuple):
 DISK_STATES = Feature("disk-states", "The history of a guest's disks", "0.5")
 API_QUIRKS = Feature("api-quirks", "The option 'api-quirks'", "0.5")
 DOTTED_VARIABLES = Feature("dotted-variables", "A variable with '.' or '-' in its name", "0.5")
-FEATURES = (DISK_STATES, API_QUIRKS, DOTTED_VARIABLES)
+SELFTEST = Feature("selftest", "The self-test", "0.5")
+FEATURES = (DISK_STATES, API_QUIRKS, DOTTED_VARIABLES, SELFTEST)
 """The features that ``OLDEST_PEER`` lacks."""
 _EARLIER_FEATURES = (
     "signed-parameters", "high-availability", "compressed-records", "replication", "replicated-generations",

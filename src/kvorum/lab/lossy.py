@@ -170,7 +170,10 @@ class LossyOperations(pyfuse3.Operations):
 
     def _sync(self, ino: int) -> None:
         with _fuse_errors():
-            lossy_backing.persist(self._backing, self._disk.sync(ino))
+            if (ignored := self._backing / lossy_backing.IGNORE_FLUSHES).exists():
+                os.truncate(ignored, ignored.stat().st_size + 1)
+            else:
+                lossy_backing.persist(self._backing, self._disk.sync(ino))
 
     async def unlink(self, parent_inode: Ino, name: Name, ctx: Ctx) -> None:
         with _fuse_errors():

@@ -15,6 +15,9 @@ from pathlib import Path
 
 from kvorum.lab.lossy_disk import Change, Inode
 
+IGNORE_FLUSHES = "ignore-flushes"
+"""With this file in the folder, a sync only adds a byte to the file, until the next power cut."""
+
 
 def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     """Returns the synced inodes and the synced content of each file, both by inode number.
@@ -22,6 +25,7 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     A file that was never synced is empty. Files without a directory entry are deleted from ``folder``, so
     that a new file with the same inode number does not inherit their content.
     """
+    (folder / IGNORE_FLUSHES).unlink(missing_ok=True)
     names_file = folder / "names"
     serialized = json.loads(names_file.read_text()) if names_file.exists() else {}
     inodes = {int(ino): Inode(**fields) for ino, fields in serialized.items()}

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.reconciler import TICK_S, Reconciler, Source
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.notifications.cluster_state import is_lowest
 from kvorum.notifications.model import Event
 from kvorum.store import Expect, Membership, Store, Write
@@ -114,7 +115,8 @@ class Conditions:
         file = self._store.read(FILE)
         reported = _read(file.data if file is not None else b"{}")
         before = reported.get(name, ())
-        affected = tuple(sorted(await condition.find_affected(before, self._clock())))
+        found = await condition.find_affected(before, self._clock())
+        affected = tuple(sorted(key for key in found if not is_selftest(self._store, key)))
         if affected == before:
             return
         changed = {**reported, name: affected}

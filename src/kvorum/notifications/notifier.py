@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.notifications import matching, wording
 from kvorum.notifications.choosing import Question, choose
 from kvorum.notifications.configuration import FILE, PRIVATE_FILE, Configuration
@@ -45,6 +46,8 @@ class Notifier:
 
     async def notify(self, event: Event) -> None:
         """Queue a notification about an event for each target that the matchers choose."""
+        if is_selftest(self._store, event.data.get("vmid")):
+            return
         notification = self._render(event)
         file = self._store.read(FILE)
         names = await choose(Question(readable(file.text) if file else "", notification))

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Check, Checks, Object, Problem, Severity
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, until
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.problems import report
 from kvorum.store import Store
 
@@ -74,7 +75,8 @@ class _Runs:
         self._ended, self._hangs = self.started, False
         error = asyncio.CancelledError() if run.cancelled() else run.exception()
         if error is None:
-            self._found, self._failure = run.result(), None
+            self._found = tuple(each for each in run.result() if not is_selftest(self._store, each.object.id))
+            self._failure = None
         elif (failure := _failed(node, name, error)) != self._failure:
             log.error("the check '%s' failed", name, exc_info=error)
             self._failure = failure

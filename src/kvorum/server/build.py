@@ -215,6 +215,7 @@ def build(
         "updates": _updates(base, machine, manager, services.get(Notifier)),
         "lists of backups": lister.running(),
         "components": components.running("storage_checks", "links", "rolling", "verdicts", "metrics", "acme"),
+        "self-test": components.running("selftest"),
         "problems": _problems(base, machine, services.checks, manager, device),
     }
     components.resume()

@@ -27,6 +27,7 @@ CLUSTER_FILES = ClusterFiles(
         "rolling": [],
         "notifications": ["notifications.cfg", "priv/notifications.cfg", "notification-templates"],
         "problems": [],
+        "selftest": [],
         "metrics": ["status.cfg"],
         "acme": ["priv/acme/plugins.cfg"],
         "moving": [],

@@ -22,7 +22,7 @@ from kvorum.core.recovery import DaemonLog, Recovery
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Operation, Participant
 from kvorum.ha.closing import Closing
-from kvorum.interface import Caller, Router, Services
+from kvorum.interface import ROOT, Authority, Caller, Context, Identity, Router, Services
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.host import NetworkHost
@@ -364,6 +364,16 @@ def protect(base: Base) -> None:
     from kvorum.protection.setup.steps import Steps
 
     base.services.add(Steps, Steps(base.services.get(Router), base.services.get(Caller)))
+
+
+@component("selftest", files=["selftest"], needs=["protect"])
+def selftest(base: Base) -> Part:
+    from kvorum.selftest.agent import Agent
+    from kvorum.selftest.sweeper import Sweeper
+
+    ctx = Context(base.store, base.services, Identity(ROOT), base.services.get(Authority))
+    agent = base.services.add(Agent, Agent(ctx, base.paths))
+    return base.services.add(Sweeper, Sweeper(ctx, agent)).running()
 
 
 @component("access.openid")

@@ -29,6 +29,7 @@ import fake_protect
 import fake_replication
 import fake_rights
 import fake_rolling
+import fake_selftest
 import fake_setup
 import fake_storage
 import fake_updates
@@ -220,6 +221,7 @@ def application(world: World) -> web.Application:
     fake_problems.add_routes(app, api)
     fake_operations.add_routes(app, api)
     fake_protect.add_routes(app, api)
+    fake_selftest.add_routes(app, api)
     fake_rolling.add_routes(app, api)
     fake_verdicts.add_routes(app, api)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)

@@ -594,6 +594,7 @@ NOT_KILLED = {
     "POST /kvorum/cluster/update/package": "each node replaces its file in one step; the plan names a gap",
     "POST /kvorum/cluster/update/upload": "the same task as POST /kvorum/cluster/update/package",
     "POST /kvorum/cluster/update/refresh": "only starts each node's refresh, and waits",
+    "POST /kvorum/cluster/selftest": "killed in tests/soak/selftest",
     "POST /kvorum/cluster/protect": "records nothing; cut in tests/system/together/test_protect.py",
     "POST /kvorum/cluster/shutdown": "writes nothing; cancelled in test_shutdowns_in_one_process.py",
     "POST /kvorum/nodes/{node}/host/down": "as stopall, which is killed",

@@ -88,6 +88,8 @@ RECORDS = (
     "vzdump.cron",
     "failures.jsonl",
     "cluster-update.json",
+    "selftest-report.json",
+    "selftest/{name}.json",
 )
 """The files that record the past, and therefore keep former names."""
 

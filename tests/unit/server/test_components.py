@@ -43,6 +43,7 @@ TRIGGERS = {
     scheduler.FILE: {"backups", "verdicts"},
     overdue.FILE: {"verdicts"},
     configuration.FILE: {"metrics"},
+    "selftest/999990000-999990001.json": {"selftest"},
     record.FILE: {"rolling"},
     pending_change.FILE: {"links"},
     f"nodes/n1/{OWN}.pem": {"acme"},
@@ -170,6 +171,7 @@ def check_modules(modules: set[str], limit: int, unneeded: str) -> None:
 def test_an_empty_pvedaemon_loads_no_unused_feature(tmp_path: Path) -> None:
     modules = pvedaemon_modules(tmp_path, {"storage.cfg": f"dir: local\n\tpath {tmp_path}/vz\n"})
     unneeded = """
+        kvorum.selftest
         kvorum.acme kvorum.metrics kvorum.rolling kvorum.firewall kvorum.backup.restore kvorum.node.setup
         kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi kvorum.access.directory
     """

@@ -105,7 +105,7 @@ ALWAYS_REPORTED = ("vzdump.cron",)
 TEMPLATES = "notification-templates/default/{name}.hbs"
 """These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
-firewall/consent firewall/trial.json
+firewall/consent firewall/trial.json selftest/{name}.json selftest-report.json
 corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
 cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}

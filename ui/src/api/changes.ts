@@ -147,6 +147,7 @@ function staleByFile(path: string): KeyPrefix[] {
   const node = CERTIFICATE_FILE.exec(path)?.[1];
   if (node !== undefined) return [["certificate", node], ["join"]];
   if (path.endsWith(".fw") || path.startsWith("firewall/")) return [["firewall"]];
+  if (path.startsWith("selftest")) return [["selftest"]];
   if (path.startsWith("ha/")) return [["ha"]];
   return KEYS_BY_FILE.get(path) ?? [];
 }

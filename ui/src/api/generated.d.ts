@@ -1701,6 +1701,32 @@ export interface Answers {
       spare?: { id: string; target: string; like: string };
     }>;
   };
+  "GET /kvorum/cluster/selftest": {
+    data: {
+      running: 0 | 1;
+      rows: Array<{
+        check: "node" | "kvm" | "ports" | "packets" | "qdevice" | "bridge" | "run" | "snapshot" | "backup" | "replication" | "migration" | "fencing" | "failover" | "flushes" | "store-flushes" | "clean-up";
+        node: string;
+        subject: string;
+        result: "passed" | "failed" | "not-tested";
+        code: string;
+        values: { [key: string]: string };
+        text: string;
+      }>;
+      text: string;
+      started?: number;
+      cut?: string;
+      power?: string;
+    };
+  };
+  "POST /kvorum/cluster/selftest": { data: string };
+  "GET /kvorum/cluster/selftest/plan": {
+    data: {
+      obstacles: Array<string>;
+      leaving_sync: Array<number>;
+      text: string;
+    };
+  };
   "POST /kvorum/cluster/shutdown": { data: string };
   "GET /kvorum/cluster/tokens": {
     data: Array<{ id: string; by: string; expires: number; state: string }>;

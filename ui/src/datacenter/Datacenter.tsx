@@ -17,6 +17,7 @@ import { Summary } from "./Summary";
 /** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
 const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab")).ClusterTab);
 const RollingTab = laterView(async () => (await import("../rolling/RollingTab")).RollingTab);
+const SelfTestTab = laterView(async () => (await import("../selftest/SelfTestTab")).SelfTestTab);
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
 const CoverageTab = laterView(async () => (await import("../protection/CoverageTab")).CoverageTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
@@ -68,6 +69,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     guests: guestsPanel,
     nodes: () => <NodesPanel cluster={cluster} />,
     updates: () => <RollingTab cluster={cluster} />,
+    selftest: () => <SelfTestTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,
     coverage: () => <CoverageTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,

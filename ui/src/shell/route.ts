@@ -11,7 +11,7 @@ import type { May } from "../api/rights";
 const SECTIONS = {
   overview: ["summary"],
   guests: ["guests"],
-  nodes: ["nodes", "updates"],
+  nodes: ["nodes", "updates", "selftest"],
   storage: ["storage"],
   protection: ["coverage", "backups", "replication", "ha"],
   activity: ["tasks", "log", "journal"],
@@ -65,6 +65,7 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
   cluster: [["/", "Sys.Audit"]],
   nodes: [["/nodes/*", "Sys.Audit"]],
   updates: [["/", "Sys.Audit"]],
+  selftest: [["/", "Sys.Audit"]],
   coverage: [["/", "Sys.Audit"]],
   backups: [["/", "Sys.Audit"]],
   ha: [["/", "Sys.Audit"]],

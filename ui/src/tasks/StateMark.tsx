@@ -10,7 +10,7 @@ import { useLanguage } from "../i18n/text";
 import { shortTime } from "../i18n/units";
 import { taskState, type TaskState } from "./model";
 
-const ICONS: Record<TaskState, React.ReactNode> = {
+export const ICONS: Record<TaskState, React.ReactNode> = {
   running: <Spinner isInline aria-hidden="true" />,
   ok: <CheckCircleIcon />,
   warnings: <ExclamationTriangleIcon />,

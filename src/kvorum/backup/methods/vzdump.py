@@ -29,6 +29,7 @@ from kvorum.core import plain_text
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
 from kvorum.guests.registry import owners
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.interface import (
     Authority,
     Boolean,
@@ -108,6 +109,9 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     requested = p.explicit_options()
     _check_options(ctx, requested)
     merged = await merged_options(ctx, requested)
+    if p.vmid and all(is_selftest(ctx.store, vmid) for vmid in p.vmid):
+        merged.pop("script", None)
+        merged["notification-mode"] = "none"
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")

@@ -66,6 +66,7 @@ _PRINTERS = {
     "pvecm upgrade pause": "cluster_update:outcome",
     "pvecm upgrade cancel": "cluster_update:outcome",
     "pvecm protection": "protection:listing",
+    "pvecm selftest-report": "plain:text_field",
     "pvecm delnode": "plain:nothing",
     "pvecm keys renew": "plain:without_warnings",
     "acme plugins": "plain:acme_plugins",

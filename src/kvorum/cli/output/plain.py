@@ -11,6 +11,11 @@ def text(value: object, presentation: Presentation) -> str:
     return "" if value is None else str(value)
 
 
+def text_field(value: object, presentation: Presentation) -> str:
+    """Returns the field ``text`` of an object that has its own printed form."""
+    return text(value.get("text") if isinstance(value, dict) else value, presentation)
+
+
 def nothing(value: object, presentation: Presentation) -> str:
     """Returns an empty string. This is the format for commands that print nothing on success."""
     return ""

@@ -18,6 +18,7 @@ from typing import TypeVar
 from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.node.facts import Sampler
 from kvorum.node.history.databases import Databases
@@ -136,7 +137,9 @@ class Recorder:
         node = self._store.node
         samples: Samples = [(NODE, node, node_sample(self._sampler.record))]
         samples += [
-            (GUEST, str(guest.vmid), guest_sample(guest)) for guest in read_guests(self._store).get(node, ())
+            (GUEST, str(guest.vmid), guest_sample(guest))
+            for guest in read_guests(self._store).get(node, ())
+            if not is_selftest(self._store, guest.vmid)
         ]
         samples += [
             (STORAGE, f"{node}/{storage.storage}", storage_sample(storage))

@@ -39,7 +39,7 @@ async def announce_start(store: Store, api_port: int = PORT) -> None:
     """Tell the other nodes not to test this one until pveproxy, which starts after pvedaemon, listens."""
 
     async def listens() -> bool:
-        if await _accepts(store.membership.address_of(store.node) or "127.0.0.1", api_port):
+        if await accepts(store.membership.address_of(store.node) or "127.0.0.1", api_port):
             return True
         store.keep_published(STARTING_KEY, b"1", STARTING_TTL_S)
         return False
@@ -72,7 +72,7 @@ async def _check_node(store: Store, member: Member, api_port: int) -> list[Probl
     node, was_online = member.name, store.membership.is_online(member.name)
     tests = endpoints(store, node) if was_online else []
     api_is_open, *are_open = await asyncio.gather(
-        _accepts(member.address, api_port), *(_accepts(test.address, test.port) for test in tests)
+        accepts(member.address, api_port), *(accepts(test.address, test.port) for test in tests)
     )
     if store.membership.is_online(node) != was_online:
         return []  # the change of the membership starts another run
@@ -83,7 +83,8 @@ async def _check_node(store: Store, member: Member, api_port: int) -> list[Probl
     return problems + [_migration_closed(node, test) for test in closed]
 
 
-async def _accepts(address: str, port: int) -> bool:
+async def accepts(address: str, port: int) -> bool:
+    """Returns whether a TCP port accepts a connection."""
     try:
         async with asyncio.timeout(PROBE_S):
             _, writer = await asyncio.open_connection(address, port)

@@ -60,17 +60,15 @@ class Steps:
             manager.registry.file(vmid)  # the error says where the guest has gone
         match step.kind:
             case "add-job":
-                return await self._call(
-                    ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job}
-                )
+                return await self.call(ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job})
             case "enable-job":
-                return await self._call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
+                return await self.call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
             case "replicate":
                 return _replicate(ctx, vmid, step.job or "")
             case "eject":
-                return await self._call(ctx, "PUT", f"/nodes/{node}/qemu/{vmid}/config", step.settings)
+                return await self.call(ctx, "PUT", f"/nodes/{node}/qemu/{vmid}/config", step.settings)
             case "enable-ha":
-                return await self._call(ctx, "POST", f"/kvorum/nodes/{node}/ha/enable", {})
+                return await self.call(ctx, "POST", f"/kvorum/nodes/{node}/ha/enable", {})
             case "manage":
                 return await self._manage(ctx, vmid)
             case "keep":
@@ -78,32 +76,33 @@ class Steps:
             case "schedule":
                 return await self._schedule(ctx, vmid, step)
             case "back-up":
-                return await self._call(ctx, "POST", f"/nodes/{node}/vzdump", {**step.settings, "vmid": vmid})
+                return await self.call(ctx, "POST", f"/nodes/{node}/vzdump", {**step.settings, "vmid": vmid})
 
     async def _manage(self, ctx: Context, vmid: int) -> Taken:
         # Not the plan's state: HA would stop a guest that somebody has started since.
         state = "stopped" if ctx.service(GuestManager).running(vmid) is None else "started"
         sid, path = sid_in(ctx.store.guests(), vmid), "/cluster/ha/resources"
         if any(section.id == str(vmid) for section in read_file(ctx.store, RESOURCES).file.sections):
-            return await self._call(ctx, "PUT", f"{path}/{sid}", {"state": state})
-        return await self._call(ctx, "POST", path, {"sid": sid, "state": state})
+            return await self.call(ctx, "PUT", f"{path}/{sid}", {"state": state})
+        return await self.call(ctx, "POST", path, {"sid": sid, "state": state})
 
     async def _keep(self, ctx: Context, vmid: int, step: Step) -> Taken:
         storage = step.volumes[0].partition(":")[0]
         for backup in await ctx.service(Storages).content(storage, vmid, ("backup",)):
             if backup.volid in step.volumes and not backup.protected:
                 path = f"/nodes/{ctx.store.node}/storage/{storage}/content/{quote(backup.volid, safe='')}"
-                await self._call(ctx, "PUT", path, {"protected": 1})
+                await self.call(ctx, "PUT", path, {"protected": 1})
         return Taken()
 
     async def _schedule(self, ctx: Context, vmid: int, step: Step) -> Taken:
         job, file = backup_jobs(ctx.store).get(step.job or ""), ctx.store.read(scheduler.FILE)
         if job is None or file is None or "vmid" not in job.options:
-            return await self._call(ctx, "POST", "/cluster/backup", {**step.settings, "vmid": vmid})
+            return await self.call(ctx, "POST", "/cluster/backup", {**step.settings, "vmid": vmid})
         change = {"vmid": f"{job.options['vmid']},{vmid}", "digest": file.digest}
-        return await self._call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
+        return await self.call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
 
-    async def _call(self, ctx: Context, verb: str, path: str, parameters: Mapping[str, object]) -> Taken:
+    async def call(self, ctx: Context, verb: str, path: str, parameters: Mapping[str, object]) -> Taken:
+        """Call an API method on this node with the rights of the caller in ``ctx``."""
         match, pairs = (
             self._router.match(verb, path),
             [(key, str(value)) for key, value in parameters.items()],

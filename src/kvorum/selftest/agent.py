@@ -1,0 +1,237 @@
+"""Takes a self-test's steps on this node. A step on a VM calls the API method that a user would call."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvorum.backup.restore_test.isolation import is_test_vm
+from kvorum.cluster.votes.current import present_shape
+from kvorum.core import durable, programs
+from kvorum.core.errors import KvorumError
+from kvorum.core.paths import Paths
+from kvorum.core.reconciler import until
+from kvorum.interface import Context
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.network import kernel
+from kvorum.node.services import ServiceControl
+from kvorum.protection.setup.steps import Steps, Taken
+from kvorum.qemu.runtime import RunFiles
+from kvorum.rolling.local import Host
+from kvorum.selftest import guest, obstacles, pulse, runs, wire
+from kvorum.selftest import storages as chosen
+from kvorum.selftest.steps import Facts, OnGuest, OnNode, Pulse, Step
+from kvorum.storage import Storages
+from kvorum.tasks import TaskRunner
+
+THAW_S = 180
+"""After this time, a node that no watchdog has reset continues. Its LRM then resets it."""
+_FROZEN = ("pve-ha-lrm", "corosync", "corosync-qdevice")
+_SETTINGS = {
+    "name": runs.VM_NAME, "memory": 32, "vga": "none", "tablet": 0, "boot": "order=virtio0",
+    "description": "A VM of the self-test. Kvorum removes it.",
+}  # fmt: skip
+_Call = tuple[str, str, Mapping[str, object]]
+
+
+class Agent:
+    """This node's part in self-tests. ``ctx`` has root's rights."""
+
+    def __init__(self, ctx: Context, paths: Paths) -> None:
+        self._ctx, self._store, self._paths = ctx, ctx.store, paths
+        self._manager, self._storages = ctx.service(GuestManager), ctx.service(Storages)
+        self._listeners: dict[range, wire.Listener] = {}
+        self._writers: dict[range, pulse.Writer] = {}
+        self._changing = asyncio.Lock()
+        """Keeps a step from starting something after the clean-up has begun."""
+
+    async def take(self, step: Step) -> object:
+        """Take a step, and return its answer. Raises ``KvorumError``."""
+        try:
+            match step:
+                case OnNode("survey"):
+                    return await self._survey()
+                case OnNode("obstacles"):
+                    return await obstacles.on_this_node(self._ctx)
+                case OnNode("backs-up"):
+                    return any(each.upid.type == "vzdump" for each in self._ctx.service(TaskRunner).running())
+                case OnNode("pulse"):
+                    return await self._pulse(self._run())
+            with contextlib.suppress(TimeoutError):  # the first step may be faster than its record
+                await until(lambda: runs.running_on(self._store), on=[self._store.watch], within_s=2.0)
+            async with self._changing:
+                return await (self._on_guest(step) if isinstance(step, OnGuest) else self._on_node(step))
+        except OSError as error:
+            raise KvorumError(f"node '{self._store.node}' can't {step.action}: {error.strerror}") from error
+
+    async def release(self, run: range) -> None:
+        """Close and remove what the steps of a self-test that has ended have left outside of the storages."""
+        async with self._changing:
+            if listener := self._listeners.pop(run, None):
+                listener.close()
+            if writer := self._writers.pop(run, None):
+                writer.stop()
+            for file in (self._image(run), self._pulse_file(run)):
+                for path in (file, file.with_name(file.name + durable.TEMP_SUFFIX)):
+                    await durable.in_thread(durable.remove, path)
+
+    async def remove_logs(self, vmids: list[int]) -> None:
+        """Remove QEMU's logs of VMs that no longer exist."""
+        for vmid in vmids:
+            await durable.in_thread(durable.remove, RunFiles(self._paths.guests_run).path(vmid, "log"))
+
+    def _run(self) -> range:
+        for vmids, run in runs.read_all(self._store).items():
+            if not run.has_ended and self._store.node in run.nodes:
+                return vmids
+        raise KvorumError(f"no self-test runs on node '{self._store.node}'")
+
+    def _image(self, run: range) -> Path:
+        return self._paths.run / f"selftest-{run[0]}.raw"
+
+    def _pulse_file(self, run: range) -> Path:
+        return self._paths.database.with_name(f"selftest-{run[0]}")
+
+    async def _survey(self) -> Facts:
+        facts = await self._manager.starter.check_kvm(load_module=False)
+        no_kvm = "" if facts.accelerator == "kvm" else f"{facts.reason}; {facts.remedy}"
+        used: dict[str, list[int]] = {}
+        errors: dict[str, str] = {}
+
+        async def look(storage: str) -> None:
+            try:
+                vmids = {volume.vmid or 0 for volume in await self._storages.content(storage)}
+                used[storage] = [*filter(is_test_vm, vmids)]
+            except KvorumError as error:
+                errors[storage] = str(error)
+
+        await asyncio.gather(*map(look, chosen.used(self._storages, self._store.node)))
+        device = (await present_shape(self._store))[0].device
+        bridges = wire.bridges(await asyncio.to_thread(kernel.read))
+        entries = chosen.holding(self._storages, self._store.node, "images")
+        snapshots = [each.id for each in entries if chosen.format_with_snapshots(self._storages, each)]
+        return Facts(
+            facts.version, no_kvm, bridges, used, errors, snapshots, device.present if device else None
+        )
+
+    async def _on_node(self, step: OnNode) -> object:
+        run = self._run()
+        match step.action:
+            case "listen" if run not in self._listeners:
+                self._listeners[run] = wire.Listener(run[0], step.probes.values())
+            case "send":
+                return await wire.send(run[0], step.probes)
+            case "heard" if run in self._listeners:
+                with contextlib.closing(self._listeners.pop(run)) as listener:
+                    return listener.heard()
+            case "start-pulse" if run not in self._writers:
+                await asyncio.to_thread(os.sync)  # the node's other files need not suffer
+                self._writers[run] = await durable.in_thread(pulse.Writer, self._pulse_file(run))
+            case "freeze":
+                return await self._freeze()
+            case _:
+                raise KvorumError(f"node '{self._store.node}' has lost track of the self-test; repeat it")
+        return None
+
+    async def _freeze(self) -> float:
+        """Let this node fall silent while its VMs go on, so that only its watchdog can end them.
+
+        Returns the time of that on the monotonic clock.
+        """
+        if found := await obstacles.on_this_node(self._ctx):
+            raise KvorumError(" ".join(found))
+        active = await Host(self._ctx.service(ServiceControl)).services()
+        kill = ["systemctl", "kill", "--kill-whom=main", *(unit for unit in _FROZEN if unit in active)]
+        timer = ["systemd-run", "--collect", f"--on-active={THAW_S}", "--timer-property=AccuracySec=1"]
+        for command in ([*timer, *kill, "--signal=CONT"], [*kill, "--signal=STOP"]):
+            if (await programs.run(command, 20.0)).status:
+                raise KvorumError(f"'{' '.join(command)}' failed on node '{self._store.node}'")
+        return time.monotonic()
+
+    async def _pulse(self, run: range) -> Pulse:
+        running = [each.vmid for each in self._manager.all_running()]
+        counts = {}
+        for vmid in (vmid for vmid in running if vmid in run):
+            with contextlib.suppress(KvorumError, TimeoutError):
+                async with asyncio.timeout(1.0):
+                    if count := await self._count(vmid):
+                        counts[vmid] = count.flushed
+        writer = self._writers.get(run)
+        last = writer.last if writer else await asyncio.to_thread(pulse.read, self._pulse_file(run))
+        boot = Host(self._ctx.service(ServiceControl)).boot_id()
+        return Pulse(boot, time.monotonic(), *last, counts, running)
+
+    async def _count(self, vmid: int) -> guest.Count | None:
+        qemu = self._manager.require_qemu(vmid)
+        if qemu.io_error_message:
+            raise KvorumError(qemu.io_error_message)
+        dump = await qemu.monitor.execute("human-monitor-command", {"command-line": guest.DUMP})
+        return guest.parse(str(dump))
+
+    async def _measured_count(self, vmid: int) -> guest.Count | None:
+        if (count := await self._count(vmid)) is None:
+            return None
+        monitor = self._manager.require_qemu(vmid).monitor
+        kvm: Any = await monitor.execute("query-kvm")
+        drives: Any = await monitor.execute("query-blockstats")
+        stats = max((drive["stats"] for drive in drives), key=lambda each: each["wr_operations"])
+        write_ms = stats["wr_total_time_ns"] / max(1, stats["wr_operations"]) / 1e6
+        return replace(count, write_ms=write_ms, has_kvm=kvm["enabled"])
+
+    async def _on_guest(self, step: OnGuest) -> guest.Count | Taken | None:
+        run, registry = self._run(), self._manager.registry
+        if step.vmid not in run or (
+            step.action != "create" and registry.config(step.vmid).name != runs.VM_NAME
+        ):
+            raise KvorumError(f"VM {step.vmid} does not belong to the self-test")
+        match step.action:
+            case "count":
+                return await self._measured_count(step.vmid)
+            case "create":
+                call = await self._creation(step, self._image(run))
+            case "restore":
+                call = await self._restoration(step)
+            case _:
+                call = _plain_call(self._store.node, step)
+        return await self._ctx.service(Steps).call(self._ctx, *call)
+
+    async def _creation(self, step: OnGuest, image: Path) -> _Call:
+        await durable.in_thread(durable.write, image, guest.boot_sector().ljust(guest.DISK_BYTES, b"\0"))
+        entry = self._storages.config().get(step.target)
+        format = chosen.format_with_snapshots(self._storages, entry)
+        disk = f"{entry.id}:0,import-from={image}" + (f",format={format}" if format else "")
+        return "POST", f"/nodes/{self._store.node}/qemu", {**_SETTINGS, "vmid": step.vmid, "virtio0": disk}
+
+    async def _restoration(self, step: OnGuest) -> _Call:
+        if not (backups := await self._storages.content(step.target, step.vmid, ("backup",))):
+            raise KvorumError(f"storage '{step.target}' does not list the new backup")
+        archive = max(backup.volid for backup in backups)
+        return "POST", f"/nodes/{self._store.node}/qemu", {"vmid": step.vmid, "archive": archive, "force": 1}
+
+
+def _plain_call(node: str, step: OnGuest) -> _Call:
+    vm, job = f"/nodes/{node}/qemu/{step.vmid}", f"{step.vmid}-0"
+    new_job = {"id": job, "type": "local", "target": step.target}
+    backup = {"vmid": step.vmid, "storage": step.target, "mode": "snapshot", "remove": 0, "protected": 0}
+    calls: dict[str, _Call] = {
+        "start": ("POST", f"{vm}/status/start", {}),
+        "stop": ("POST", f"{vm}/status/stop", {}),
+        "snapshot": ("POST", f"{vm}/snapshot", {"snapname": "test"}),
+        "roll-back": ("POST", f"{vm}/snapshot/test/rollback", {}),
+        "delete-snapshot": ("DELETE", f"{vm}/snapshot/test", {}),
+        "back-up": ("POST", f"/nodes/{node}/vzdump", backup),
+        "add-job": ("POST", "/cluster/replication", new_job),
+        "add-sync-job": ("POST", "/cluster/replication", {**new_job, "mode": "sync"}),
+        "replicate": ("POST", f"/kvorum/nodes/{node}/replication/{job}/run", {}),
+        "migrate": ("POST", f"{vm}/migrate", {"target": step.target, "online": 1, "with-local-disks": 1}),
+        "unmanage": ("DELETE", f"/cluster/ha/resources/vm:{step.vmid}", {}),
+        "manage": ("POST", "/cluster/ha/resources", {"sid": f"vm:{step.vmid}", "state": "started"}),
+    }
+    return calls[step.action]

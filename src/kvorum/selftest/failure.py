@@ -1,0 +1,76 @@
+"""Judges what was seen of a node's failure. Does no I/O. All times are on the watching node's clock."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from kvorum.selftest import guest
+from kvorum.selftest.report import Place, Row
+from kvorum.selftest.steps import Pulse
+
+CUT_S = 2.0
+"""A node that wrote to its disk this long after its last answer has lost its network, and not its power."""
+
+
+@dataclass
+class Sightings:
+    """The signs of life of the failing node."""
+
+    last: Pulse
+    heard_at: float
+    offset: float = float("inf")
+    """What converts the node's clock to ours. An answer's delay makes it too large, never too small."""
+    flushed: dict[int, int] = field(default_factory=dict)
+    """The last number that each VM is known to have flushed."""
+    back: Pulse | None = None
+    """The first answer after the node's next boot."""
+
+    def note(self, pulse: Pulse, now: float) -> None:
+        """Take an answer into account."""
+        if pulse.boot != self.last.boot:
+            self.back = pulse
+            return
+        self.last, self.heard_at, self.offset = pulse, now, min(self.offset, now - pulse.clock)
+        self.flushed |= pulse.counts
+
+    @property
+    def ran_until(self) -> float:
+        """The node's last sign of life. Its disk may know a later one than the network."""
+        return max(self.last.clock, self.back.flushed_at if self.back else 0.0) + self.offset
+
+    @property
+    def was_cut(self) -> bool:
+        """Whether the node ended when it fell silent."""
+        return self.ran_until - self.heard_at < CUT_S
+
+
+def fencing(
+    place: Place, seen: Sightings, frozen_at: float | None, taken_at: float | None, watchdog: str
+) -> Row:
+    """Returns whether the node had ended before HA gave away its first VM. Silence alone proves nothing."""
+    if taken_at is None:
+        return place.row("no-takeover")
+    if (margin := taken_at - seen.ran_until) <= 0:
+        return place.row("late", margin=-margin, watchdog=watchdog)
+    if seen.back is None:
+        return place.row("not-back")
+    if frozen_at is None:
+        return place.row("was-off", margin=margin)
+    return place.row("reset", seconds=seen.ran_until - frozen_at, margin=margin, watchdog=watchdog)
+
+
+def failover(place: Place, node: str, seconds: float, flushed: int, count: guest.Count) -> Row:
+    """Returns the row of a VM that runs again on ``node``."""
+    lost = guest.lost(flushed, count.found)
+    return place.row(
+        "failover-lost" if lost else "failed-over", node, seconds=seconds, lost=lost, count=flushed
+    )
+
+
+def flushes(place: Place, seen: Sightings, flushed: int, lost: int) -> Row:
+    """Returns the row of a disk. It passes only after a power cut, since a reset leaves its cache intact."""
+    if lost > 0:
+        return place.row("lost", lost=lost, count=flushed)
+    if not flushed:
+        return place.row("skipped")
+    return place.row("kept", count=flushed) if seen.was_cut else place.row("no-cut")

@@ -1,0 +1,91 @@
+"""Defines what the task asks of a node, and the answers. Nodes exchange them, so fields may only be added."""
+
+from __future__ import annotations
+
+from typing import Literal, TypeAlias
+
+import msgspec
+
+PATH = "/kvorum/nodes/{node}/selftest"
+
+
+class Bridge(msgspec.Struct, frozen=True):
+    """A bridge of a node. Guests' ports don't count."""
+
+    mac: str
+    has_port: bool
+    has_signal: bool
+    vlan_aware: bool = False
+
+
+class Facts(msgspec.Struct, frozen=True):
+    """The answer to ``survey``."""
+
+    qemu: str
+    no_kvm: str
+    """Why KVM does not work, or ""."""
+    bridges: dict[str, Bridge]
+    used_ids: dict[str, list[int]]
+    """For each storage that answers: the ids for test VMs that have a volume or a backup there."""
+    errors: dict[str, str]
+    """Why the other storages don't answer."""
+    with_snapshots: list[str]
+    """The storages on which a VM can have snapshots and replicas."""
+    has_device_vote: bool | None
+    """``None`` without a QDevice."""
+
+
+class Probe(msgspec.Struct, frozen=True, array_like=True):
+    """A connection, datagram or frame from one node to another."""
+
+    kind: Literal["tcp", "udp", "frame"]
+    sender: str
+    receiver: str
+    address: str
+    """The receiver's IP address, host name or MAC address."""
+    port: int = 0
+    via: str = ""
+    """The sender's address or bridge."""
+    label: str = ""
+    """The port's name in the report. A probe without one only tests the size."""
+    is_full: bool = False
+
+
+class Pulse(msgspec.Struct, frozen=True):
+    """The answer to ``pulse``."""
+
+    boot: str
+    clock: float
+    """The node's monotonic clock."""
+    flushed: int
+    flushed_at: float
+    """The last write to the store's disk, by the same clock. After a boot, both are read from that disk."""
+    counts: dict[int, int]
+    """The last number that each test VM has flushed."""
+    running: list[int]
+
+
+class OnNode(msgspec.Struct, frozen=True, tag=True):
+    """A step that concerns the whole node."""
+
+    action: Literal[
+        "survey", "obstacles", "backs-up", "listen", "send", "heard", "start-pulse", "pulse", "freeze"
+    ]
+    probes: dict[int, Probe] = {}
+
+
+Action = Literal[
+    "create", "start", "stop", "count", "snapshot", "roll-back", "delete-snapshot", "back-up", "restore",
+    "add-job", "add-sync-job", "replicate", "migrate", "manage", "unmanage",
+]  # fmt: skip
+
+
+class OnGuest(msgspec.Struct, frozen=True, tag=True):
+    """A step that concerns a test VM. ``target`` is a storage or a node."""
+
+    action: Action
+    vmid: int
+    target: str = ""
+
+
+Step: TypeAlias = OnNode | OnGuest

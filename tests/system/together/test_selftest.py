@@ -1,0 +1,124 @@
+"""Runs the self-test on real daemons and QEMU. The network and the drills need the lab (soak/selftest)."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import msgspec
+import pytest
+from three_nodes import ThreeNodes, until
+
+from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.core.features import SELFTEST, NodeVersions
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.notifications import Event, wording
+from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.notifier import Notifier
+from kvorum.problems.runner import Runner
+from kvorum.selftest import network, obstacles, runs, steps, task, wire
+from kvorum.selftest.agent import Agent
+from kvorum.selftest.sweeper import Sweeper
+
+PATH = "/kvorum/cluster/selftest"
+
+
+@pytest.fixture
+async def nodes(three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch) -> ThreeNodes:
+    """Only the storage ``local`` is used. These nodes have no network of their own."""
+    monkeypatch.setattr(network, "plan", lambda nodes: [])
+    monkeypatch.setattr(wire, "bridges", lambda links: {})
+    await three_nodes.call("PUT", "/storage/shared", {"disable": 1})
+    await three_nodes.call("PUT", "/storage/local", {"content": "images,backup"})
+    return three_nodes
+
+
+def make_n3_old(monkeypatch: pytest.MonkeyPatch) -> None:
+    has = NodeVersions.has
+    monkeypatch.setattr(
+        NodeVersions, "has", lambda self, *asked: asked != ("n3", SELFTEST) and has(self, *asked)
+    )
+
+
+async def traces(nodes: ThreeNodes) -> list[str]:
+    """Returns the guests, replication jobs, disks and backups."""
+    store = nodes["n1"].store
+    await until(lambda: not runs.read_all(store))
+    found = [*store.guests(), *(job["id"] for job in await nodes.call("GET", "/cluster/replication"))]
+    for node in ("n1", "n2"):
+        found += [row["volid"] for row in await nodes.call("GET", f"/nodes/{node}/storage/local/content")]
+    return found
+
+
+async def test_two_nodes_are_tested_beside_an_old_one_and_users_notice_nothing(
+    nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    make_n3_old(monkeypatch)
+    monkeypatch.setattr(wording, "notification", rendered := Mock(wraps=wording.notification))
+    monkeypatch.setattr(task, "secrets", Mock(choice=lambda free: free[0]))
+    disk = {"vmid": 999990000, "filename": "vm-999990000-disk-0.raw", "size": "1M"}
+    orphan = await nodes.call("POST", "/nodes/n2/storage/local/content", disk)
+    upid = await nodes.call("POST", PATH)
+    log = (await nodes.wait(upid)).log
+    rows: list[dict[str, Any]] = (await nodes.call("GET", PATH))["rows"]
+    passed = [row["check"] for row in rows if (row["subject"], row["result"]) == ("local", "passed")]
+    assert sorted(passed) == sorted(2 * ["run", "snapshot", "backup", "replication", "migration"]), log
+    assert [(row["result"], row["code"]) for row in rows if row["node"] == "n3"] == [
+        ("not-tested", "too-old")
+    ]
+    assert await traces(nodes) == [orphan]
+    assert not [call for call in rendered.call_args_list if re.search(r"\b99999\d{3}[1-9]\b", str(call))]
+
+
+async def test_a_drill_is_refused_while_it_would_harm(nodes: ThreeNodes) -> None:
+    async def refusal(**parameters: object) -> str:
+        with pytest.raises(KvorumError) as raised:
+            await nodes.call("POST", PATH, parameters, on="n1")
+        return str(raised.value) + str(getattr(raised.value, "errors", ""))
+
+    await until(lambda: obstacles.has_ha(nodes["n1"].store))
+    assert "on another node" in await refusal(drill="n1")
+    assert "--confirm n2" in await refusal(drill="n2", confirm="n3")
+    await nodes.create(100, "n2", scsi0="local:0.01,format=qcow2")
+    assert "only copy of VM 100" in await refusal(drill="n2")
+    await nodes.replicate(100, "n3")
+    assert "only copy" not in await refusal(drill="n2")
+    await nodes.run("POST", f"{nodes.vm(100)}/status/start")
+    assert "n2 runs VM 100" in await refusal(drill="n2")
+    store = nodes["n1"].store
+    await store.write("replication.cfg", "local: 100-0\n\ttarget n3\n\tsource n2\n\tmode sync\n")
+    assert (await nodes.call("GET", f"{PATH}/plan", {"pull-plug": "n3"}))["leaving_sync"] == [100]
+    with pytest.raises(PermissionDenied):
+        await nodes.call("POST", PATH, user="admin@pve")
+    await nodes["n3"].kill()
+    assert "Start n3 first" in await refusal(drill="n2")
+
+
+async def test_only_the_test_vms_are_touched_and_kept_quiet(
+    nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, vmids, own, foreign = nodes["n1"], range(999990000, 999990002), 999990001, 999990002
+    await nodes.create(vmids[0], name="mine")
+    monkeypatch.setattr(wording, "notification", rendered := Mock(wraps=wording.notification))
+    async with node.service(Sweeper).sparing(vmids):
+        run = runs.Run("n1", (runs.Searched("n1", ("local",)),))
+        await node.store.write(runs.path_of(vmids), msgspec.json.encode(run))
+        with pytest.raises(KvorumError, match="is running on node 'n1'"):
+            await nodes.call("POST", PATH)
+        with pytest.raises(KvorumError, match="does not belong"):
+            await node.service(Agent).take(steps.OnGuest("start", vmids[0]))
+        conditions = Conditions(node.store, notify := AsyncMock())
+        conditions.add("any", AsyncMock(return_value=[f"n2 vm:{own}", f"{own}-0", f"{foreign}-0"]), list)
+        await conditions.check("any")
+        notify.assert_awaited_once_with([f"{foreign}-0"])
+        await node.service(Notifier).notify(Event("guest-crashed", "error", {}, {"vmid": own}))
+        assert str(own) not in str(rendered.call_args_list)
+        found = [
+            Problem(code="any", severity=Severity.ERROR, object=Object.guest(vmid), message="A.", remedy="B.")
+            for vmid in (own, foreign)
+        ]
+        node.service(Runner)._checks.add("any", AsyncMock(return_value=found))
+        await until(lambda: found[1] in node.service(Runner)._problems())
+        assert found[0] not in node.service(Runner)._problems()
+    assert await traces(nodes) == [str(vmids[0])]

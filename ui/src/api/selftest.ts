@@ -1,0 +1,29 @@
+/** The requests that plan and start a self-test, and read its report. */
+
+import { useQuery } from "@tanstack/react-query";
+import type { Answer } from "./answers";
+import { call } from "./client";
+import { POLL_MS, startTask } from "./live";
+
+export type Report = Answer<"/kvorum/cluster/selftest">;
+export type FailureMode = "drill" | "pull-plug";
+
+export const useReport = () =>
+  useQuery({
+    queryKey: ["selftest"],
+    queryFn: () => call("GET", "/kvorum/cluster/selftest"),
+    refetchInterval: ({ state }) => (state.data?.running ? POLL_MS : false),
+  });
+
+export const usePlan = (mode: FailureMode, node: string) =>
+  useQuery({
+    queryKey: ["selftest-plan", mode, node],
+    queryFn: () => call("GET", "/kvorum/cluster/selftest/plan", { [mode]: node }),
+    gcTime: 0,
+  });
+
+export const startSelfTest = (parameters: Record<string, string> = {}): Promise<string> =>
+  startTask("POST", "/kvorum/cluster/selftest", parameters);
+
+export const anonymousReport = async (): Promise<string> =>
+  (await call("GET", "/kvorum/cluster/selftest", { anonymous: 1 })).text;
