@@ -19,6 +19,9 @@ from kvorum.firewall.parse import member_fields
 from kvorum.firewall.resolve import Names
 from kvorum.firewall.rule_lines import FieldError
 
+_PLACEHOLDER = "removed while rules used it"
+"""The comment of an empty IP set that a new one may replace. Files store it, so it must not change."""
+
 
 def _check_digest(entries: Iterable[Entry], digest: str | None) -> None:
     if digest and digest != rows.digest(entries):
@@ -203,6 +206,9 @@ def write_header(
 ) -> str:
     """Creates an IP set or a group. With ``old``, gives an existing one this name and comment."""
     _check_digest(document.named(part).values(), digest)
+    comments = [each.comment for each in document.headers(part, name)]
+    if old is None and comments == [_PLACEHOLDER] and not document.entries(part, name):
+        old, comment = name, comment or ""
     if document.headers(part, name) and name.lower() != (old or "").lower():
         raise _taken("group" if part is Part.GROUP else "name", NOUNS[part], name)
     if old is None:
@@ -212,6 +218,11 @@ def write_header(
         each.line: [with_comment(f"[{part} {name}]", each.comment if comment is None else comment)]
         for each in document.headers(part, old)
     })  # fmt: skip
+
+
+def with_placeholder(document: Document, name: str) -> str:
+    """Adds an empty IP set for the rules that name a removed one."""
+    return write_header(document, Part.IPSET, name, None, _PLACEHOLDER, None)
 
 
 def remove_section(document: Document, part: Part, name: str, *, force: bool = False) -> str:

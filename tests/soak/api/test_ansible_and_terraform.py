@@ -221,6 +221,7 @@ def test_terraform_manages_the_firewall(site: Site) -> None:
     site.call("POST", f"{DC}/aliases", {"name": "nas", "cidr": "192.0.2.4", "comment": ""})
     site.call("PUT", f"{DC}/aliases/nas", {"rename": "nas", "cidr": "192.0.2.5", "comment": ""})
     site.reads(f"{DC}/aliases/nas", {"name": "nas", "cidr": "192.0.2.5", "comment": ""})
+    site.lacks(blocked, "no such IPSet")
     site.call("POST", f"{DC}/ipset", {"name": "blocked"})
     site.call("POST", blocked, {"cidr": "198.51.100.0/25"})
     site.call("POST", f"{DC}/groups", {"group": "mail", "comment": ""})
@@ -242,7 +243,7 @@ def test_terraform_manages_the_firewall(site: Site) -> None:
 
     site.call("DELETE", f"{blocked}/198.51.100.0%2F25")
     site.call("DELETE", blocked)
-    site.lacks(blocked, "no such IPSet")
+    assert site.call("GET", blocked) == [], "the rules keep an empty set"
     site.call("POST", f"{DC}/ipset", {"name": "blocked"})
     site.call("POST", blocked, {"cidr": "198.51.100.128/25"})
     assert [row["cidr"] for row in site.call("GET", blocked)] == ["198.51.100.128/25"]

@@ -373,7 +373,7 @@ async def test_only_the_quirks_ignore_a_new_rules_position_and_return_it_as_text
     await call("PUT", "/cluster/options", {"delete": "api-quirks"})
 
 
-async def test_rules_that_name_a_removed_set_open_nothing_and_are_reported(three_nodes: ThreeNodes) -> None:
+async def test_rules_that_name_a_removed_set_keep_their_meaning(three_nodes: ThreeNodes) -> None:
     await with_guests(three_nodes)
     call, loader, warnings = three_nodes.call, three_nodes["n1"].service(Loader), list[str]()
     await call("POST", f"{DC}/ipset", {"name": "some"})
@@ -389,13 +389,13 @@ async def test_rules_that_name_a_removed_set_open_nothing_and_are_reported(three
 
     assert await blocks_all() == [None, None]
     await three_nodes.answer(Identity("root@pam"), "DELETE", f"{DC}/ipset/some", {}, warnings=warnings)
-    assert "last good rules" in warnings[0] and "firewall/100.fw and firewall/200.fw" in warnings[1]
-    assert await blocks_all() == [None, None], "the last good cluster.fw has the set"
+    assert len(warnings) == 1 and "firewall/100.fw and firewall/200.fw" in warnings[0]
     await call("DELETE", f"{DC}/rules/0")
-    assert await blocks_all() == [True, False]
-    listed = str(await call("POST", "/cluster/problems"))
-    assert "100.fw" in listed and "200.fw" in listed and "no IP set 'some'" in listed
+    assert await blocks_all() == [None, None] and loader.files and not loader.files.outdated
     await call("POST", f"{DC}/ipset", {"name": "some"})
-    assert await blocks_all() == [None, None] and "no IP set" not in str(
-        await call("POST", "/cluster/problems")
-    )
+    assert [(row["name"], row.get("comment")) for row in await call("GET", f"{DC}/ipset")] == [("some", None)]
+    with pytest.raises(ParameterError, match="already exists"):
+        await call("POST", f"{DC}/ipset", {"name": "some"})
+    for path in (f"{DC}/ipset/some", f"{VM}/rules/0", f"{CT}/rules/0", f"{DC}/ipset/some"):
+        await call("DELETE", path)
+    assert await call("GET", f"{DC}/ipset") == []

@@ -183,17 +183,20 @@ async def remove_set(call: Call, p: RemovedSet) -> None:
     if p.force:
         await _remove_section(call, Part.IPSET, p.name, force=True)
         return
-    # Terraform changes a set by emptying, removing and creating it. A refusal would leave the set empty.
+    # Terraform changes a set by emptying, removing and creating it. A refusal would leave the set empty,
+    # and a DROP rule without its set blocks everything, also on a node with 0.4.
     users: list[str] = []
 
-    def note_users(edit: Edit) -> None:
-        users[:] = [path for path, _ in broken_by(edit, call.target, p.name) if path != call.target.path]
+    def keep_if_used(edit: Edit) -> None:
+        users[:] = [path for path, _ in broken_by(edit, call.target, p.name)]
+        if users:
+            edit.update(call.target.path, edits.with_placeholder(call.target.document(edit.text), p.name))
 
-    await call.change(lambda file, _: edits.remove_section(file, Part.IPSET, p.name), note_users)
+    await call.change(lambda file, _: edits.remove_section(file, Part.IPSET, p.name), keep_if_used)
     if users:
         call.ctx.warnings.append(
-            f"rules in {listed(users)} still use the IP set '{p.name}', and may block all traffic that "
-            "reaches them; create the set again, or change these rules"
+            f"rules in {listed(users)} still use the IP set '{p.name}', so an empty one stays in its "
+            "place; create the set again, or change these rules and remove it"
         )
 
 
