@@ -1,9 +1,12 @@
 """Tests the entries about RAID arrays, pools and file systems. The soak plants these faults in a kernel."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from kvorum.node.disks import faults
-from kvorum.node.disks.health import judge_pool
+from kvorum.node.disks.health import Health, judge_pool
+from kvorum.node.disks.tools import Hangs
 
 MD, BTRFS, MOUNTS = "sys/block/md0/", "sys/fs/btrfs/a/", "proc/self/mountinfo"
 DEGRADED, DISK = {f"{MD}md/degraded": "1"}, {f"{BTRFS}devices/sdb": ""}
@@ -45,3 +48,9 @@ def test_only_a_fault_is_an_entry(tmp_path, files, codes):
 def test_a_pool_has_one_entry_for_one_fault(state, counts, errors, codes):
     status = f" state: {state}\nconfig:\n\n\t  sdb  ONLINE  {counts}\n\nerrors: {errors} data errors\n"
     assert [each.code.removeprefix("disk-pool-") for each in judge_pool("n1", "a", state, status)] == codes
+
+
+async def test_a_pool_whose_status_hangs_keeps_its_entry(tmp_path):
+    tools = AsyncMock(run=AsyncMock(side_effect=["a\tSUSPENDED\n", Hangs("no end")]))
+    (problem,) = await Health(tools, tmp_path / "sectors").pool_problems("n1")
+    assert problem.values["state"] == "SUSPENDED"

@@ -71,7 +71,12 @@ class Health:
         """Returns an entry for each ZFS pool that has lost a disk, or has had errors."""
         found: list[Problem] = []
         for pool, state in (await zpool.states(self._tools)).items():
-            status = await self._tools.run("zpool", "status", pool, check=False)
+            try:
+                status = await self._tools.run("zpool", "status", pool, check=False)
+            except Hangs:  # it reads the pool's log of errors, which a pool without its disks can't give
+                if state == "ONLINE":
+                    raise
+                status = ""
             found += judge_pool(node, pool, state, status)
         return found
 
