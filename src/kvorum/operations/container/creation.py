@@ -89,9 +89,10 @@ def check_added(
 ) -> dict[str, str]:
     """Check the settings that an image adds like those of a request. Returns them. Raises ``KvorumError``."""
     for key, value in added.items():
-        if len(value) > max(LONGEST_SETTING, len(config.text(key))):
+        own = len(config.text(key))  # the image's variables come on top of the request's
+        if len(value) > (limit := max(own, LONGEST_SETTING + min(own, LONGEST_SETTING))):
             raise GuestError(
-                f"with this image, '{key}' has {len(value)} characters, but at most {LONGEST_SETTING} are "
+                f"with this image, '{key}' has {len(value)} characters, but at most {limit} are "
                 "allowed; use another image"
             )
     after = config.edit(added)

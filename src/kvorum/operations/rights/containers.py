@@ -22,7 +22,14 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.container_config import Card, ContainerConfig, Features, RawLine, program_lines
+from kvorum.guests.container_config import (
+    Card,
+    ContainerConfig,
+    Features,
+    RawLine,
+    environment,
+    program_lines,
+)
 from kvorum.interface import Context
 from kvorum.operations.rights.settings import check_cards
 from kvorum.storage.names import content
@@ -82,6 +89,16 @@ def check_cloned(ctx: Context, settings: Mapping[str, str], raw: Sequence[RawLin
     copied = {key for key, value in settings.items() if _is_volume(key) and not _root_part(key, value, False)}
     skipped = {"hookscript", *copied}
     check_whole(ctx, {key: value for key, value in settings.items() if key not in skipped}, raw, None)
+
+
+def check_image(ctx: Context, before: ContainerConfig, after: ContainerConfig) -> None:
+    """Check what an image adds. Every image gets ``HOME`` and the usual ``PATH``, so these need no right."""
+    added = dict(after.env.items() - before.env.items() - {("PATH", environment.PATH)})
+    if added.keys() - {"HOME"} and not after.unprivileged and not ctx.identity.is_root:
+        raise PermissionDenied(
+            "only root can give an image's variables to a privileged container; set unprivileged=1"
+        )
+    check_whole(ctx, {**after.settings, "env": before.text("env")}, after.raw, before)
 
 
 def check_image_change(ctx: Context, config: GuestConfig) -> None:

@@ -121,7 +121,7 @@ def with_lines_kept_for_root(ctx: Context, new: ContainerConfig, config: Contain
 
 def check_image(ctx: Context, before: ContainerConfig, after: ContainerConfig) -> None:
     """Raise ``PermissionDenied`` unless the caller may set what an image adds to a checked request."""
-    containers.check_whole(ctx, after.settings, after.raw, before)
+    containers.check_image(ctx, before, after)
 
 
 def _create(ctx: Context, request: Request) -> None:

@@ -29,7 +29,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.pending import Pending
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container_config import ContainerConfig, environment
 from kvorum.guests.gate import Kind, Operation
 from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
@@ -471,7 +471,16 @@ async def test_an_image_and_single_variables_pass_the_checks_of_env(
         with pytest.raises(KvorumError, match=error):
             await world.create(unprivileged=unprivileged)
         assert world.has_nothing
-    fill.return_value = {"lxc.init.cwd": "/app"}
+    fill.return_value = {"lxc.init.cwd": "/app", "env": rf"PATH={environment.PATH}\0HOME=/root"}
     await world.create(unprivileged=0)
     with pytest.raises(PermissionDenied, match="only root"):
         await world.set(set_env="A=1")
+
+
+async def test_an_image_s_variables_fit_beside_the_longest_env(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    own = "A=" + "x" * 8190
+    monkeypatch.setattr(FromTemplate, "fill", AsyncMock(return_value={"env": rf"B=1\0{own}"}))
+    await world.create(env=own)
+    assert world.config.env.keys() == {"A", "B"}
