@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from kvorum.container import inside
 from kvorum.container.inside import standard
-from kvorum.container.lxc import cards, compiler, host, limits, staging
+from kvorum.container.lxc import cards, compiler, groups, host, limits, staging
 from kvorum.container.lxc import log as lxc_log
 from kvorum.container.lxc.files import Files
 from kvorum.container.lxc.unit import Unit, run
@@ -154,10 +154,11 @@ class RunningContainer(Running):
             self._has_booted.set()
 
     async def _boot(self, log_line: LogLine) -> None:
-        async def lease(pid: int) -> None:
-            await cards.Cards(self._unit, self._files, self._config, pid, self._card_filter).lease_all(
-                log_line
-            )
+        async def prepare(pid: int) -> None:
+            if user:
+                await asyncio.to_thread(groups.give_console, config, user, pid)
+            if waits:
+                await cards.Cards(self._unit, files, config, pid, self._card_filter).lease_all(log_line)
 
         async with self._changing:
             config, files, node = self._config, self._files, host.read_node()
@@ -183,7 +184,14 @@ class RunningContainer(Running):
             async with staging.staged(files.stage, config, self._mounted) as notes:
                 for note in notes:
                     log_line(note)
-                pid = await self._unit.start(config, lease if waits else None)
+                user = groups.user_of(config)
+                if user and (
+                    obstacle := await asyncio.to_thread(groups.obstacle, config, files.stage / ROOT)
+                ):
+                    log_line(f"WARN: the program does not get the groups of lxc.init.groups: {obstacle}")
+                    user = None
+                wrapper = user.command if user else ()
+                pid = await self._unit.start(config, prepare if waits or user else None, wrapper)
             self._monitor = self._unit.monitor()
             self.pid, self.running_since = pid, time.time()
             self.on_change()

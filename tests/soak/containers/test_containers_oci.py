@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -46,7 +47,7 @@ INTENDED = {
 """Docker adds the first row to runc too. docs/reference/oci.md explains the second, and the groups."""
 
 
-def image(folder: Path, process: Json) -> Path:
+def image(folder: Path, process: Json, *layers: bytes) -> Path:
     own = tar_of(
         entry("etc/passwd", b"root:x:0:0::/root:/bin/sh\napp:x:70:71::/home/app:/bin/sh\n"),
         entry("etc/group", b"root:x:0:\napp:x:71:\naudio:x:29:other,app\n"),
@@ -54,7 +55,7 @@ def image(folder: Path, process: Json) -> Path:
         *(entry(name, uid=70, gid=71, mode=0o750) for name in ("data/", "config/", "config/old")),
     )  # fmt: skip
     (archive := folder / "probe.tar").write_bytes(
-        oci_archive([gzip.decompress(templates.busybox().read_bytes()), own], process)
+        oci_archive([gzip.decompress(templates.busybox().read_bytes()), own, *layers], process)
     )
     return archive
 
@@ -81,6 +82,29 @@ def test_the_image_s_user_gets_its_volumes_its_address_and_port_80(cluster: Clus
         app.pct("set", "--mp0", "local:0.02,mp=/data")
         assert "net0: no DHCP server has answered" in app.pct("start")
         app.until("test -e /data/up", 30)
+
+
+def test_the_user_gets_its_groups_and_an_older_volume_stays_as_it_is(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    setpriv = "/usr/bin/setpriv"
+    files = (setpriv, *re.findall(r"/\S+", subprocess.check_output(["ldd", setpriv], text=True)))
+    layer = tar_of(*(entry(name[1:], Path(name).read_bytes(), mode=0o755) for name in files))
+    script = (
+        "probe; grep ^Cap /proc/1/status; "
+        "for each in /data /config; do echo $each: $(stat -c %u:%a $each; ls -A $each); done"
+    )
+    archive = image(tmp_path, {"Cmd": ["sh", "-c", script], "User": "app", "Env": ["a.b=1"]}, layer)
+    with created(cluster, archive, gib=0.05) as app:
+        app.pct("set", "--mp0", "local:0.02,mp=/data", "--mp1", "local:0.02,mp=/config")
+        cluster.run_ok(NODE, "e2label", f"/var/lib/vz/images/{app.vmid}/vm-{app.vmid}-disk-1.raw", "")
+        app.pct("start")
+        found = facts(app.pct("logs", "--follow"))
+    expected = {
+        "user": "70", "groups": "71 29", "to stdout": "yes", "$a.b": "1", "CapPrm": "0" * 16,
+        "CapInh": "0" * 16, "/data": "0:755 lost+found", "/config": "70:750",
+    }  # fmt: skip
+    assert {name: found.get(name) for name in expected} == expected, found
 
 
 def under_runc(archive: Path) -> str:

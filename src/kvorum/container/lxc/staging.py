@@ -17,6 +17,7 @@ from pathlib import Path, PurePosixPath
 from typing import Protocol
 
 from kvorum.container.lxc import compiler, first_mount, owners
+from kvorum.container.volumes.ext4 import has_own_label
 from kvorum.container.volumes.mounts import make_mount_point
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
@@ -129,12 +130,14 @@ class _Stage:
     def _settle(
         self, mount: Mount, placed: Mapping[PurePosixPath, Path], volumes: Mapping[str, Volume]
     ) -> None:
+        if not has_own_label(self._folder / mount.key):  # an older volume may be in use, although it is empty
+            return
         with contextlib.ExitStack() as stack:
             covered, root = None, _on_node(self._id_map, "u", 0, "lxc.idmap")
             top, rest = _place_of(PurePosixPath(mount.path), placed)
             with contextlib.suppress(FileNotFoundError, LinkInPath):
                 stack.callback(os.close, covered := open_without_links(top, rest))
-                if top.name in volumes:  # the node's folders stay as they are
+                if top.name in volumes and has_own_label(top):  # the node's folders stay as they are
                     first_mount.remember_owner(self._folder / mount.key, covered, root)
             if first_mount.settle(self._folder / mount.key, covered, root):
                 self.notes.append(

@@ -53,12 +53,13 @@ async def run(*command: str) -> str:
     return await in_own_thread(lambda: programs.run(command, COMMAND_S))
 
 
-def start_command(files: Files, config: ContainerConfig) -> list[str]:
-    """Returns the command that runs a container until it ends."""
+def start_command(files: Files, config: ContainerConfig, wrapper: Sequence[str] = ()) -> list[str]:
+    """Returns the command that runs a container until it ends. A ``wrapper`` of its program runs as root."""
     level = "DEBUG" if config.flag("debug") else "INFO"
     options = ("--logfile", str(files.log), "--logpriority", level, "--pidfile", str(files.monitor_pid))
-    words = first_process(config)
-    return ["/usr/bin/lxc-start", "--foreground", "--name", str(files.vmid), *options, "--", *words]
+    as_root = ("--define", "lxc.init.uid=0", "--define", "lxc.init.gid=0") if wrapper else ()
+    words = (*as_root, "--", *wrapper, *first_process(config))
+    return ["/usr/bin/lxc-start", "--foreground", "--name", str(files.vmid), *options, *words]
 
 
 def _failure(config: ContainerConfig, reason: str) -> KvorumError:
@@ -76,7 +77,12 @@ class Unit:
         self.payload = Cgroup(self.cgroup.path / compiler.PAYLOAD)
         """Has the container's processes and limits, without LXC's monitor."""
 
-    async def start(self, config: ContainerConfig, prepare: Callable[[int], Awaitable[None]] | None) -> int:
+    async def start(
+        self,
+        config: ContainerConfig,
+        prepare: Callable[[int], Awaitable[None]] | None,
+        wrapper: Sequence[str],
+    ) -> int:
         """Start the container, and return the pid of its first process, or 0 if its work is done already.
 
         ``prepare`` gets that pid before the program runs. Raises ``StartFailed`` with LXC's reason.
@@ -106,7 +112,7 @@ class Unit:
         if prepare:
             files.write(files.held, "")
         try:
-            await self._start(self.name, start_command(files, config), properties)
+            await self._start(self.name, start_command(files, config, wrapper), properties)
             if prepare and (pid := text_in(files.held).strip()):
                 await prepare(int(pid))
             files.held.unlink(missing_ok=True)

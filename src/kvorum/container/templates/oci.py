@@ -189,8 +189,6 @@ def settings_of(
         warnings.append(
             f"The image's stop signal {process.stop_signal[:80]!r} is unknown, so SIGTERM is used."
         )
-    if groups and config.id_map:
-        warnings.append(f"The image's user does not get its further groups ({groups}), which LXC can't set.")
     raw = {
         "init.uid": uid,
         "init.gid": gid,

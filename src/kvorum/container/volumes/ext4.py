@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import os
 import struct
 import tempfile
 from dataclasses import dataclass
@@ -23,6 +25,8 @@ _NEEDS_RECOVERY, _MMP = 0x4, 0x100
 _REPAIRED = (0, 1, 2)
 """The exit statuses with which e2fsck says that no error is left."""
 _CAP_SYS_RESOURCE = 24
+_LABEL, _GET_LABEL = "kvorum-ct", 0x81009431
+"""The label of the volumes that Kvorum has made since 0.5, and ``FS_IOC_GETFSLABEL``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +65,19 @@ async def make(volume: OpenVolume, size_bytes: int) -> None:
 async def _mke2fs(path: Path) -> None:
     # With mmp, every mount of a copy or a replica would wait for most of a minute.
     extended = "assume_storage_prezeroed=1,nodiscard,root_owner=0:0"
-    await programs.run("mke2fs", "-qF", "-t", "ext4", "-b", "4096", "-O", "^mmp", "-E", extended, str(path))
+    options = ("-b", "4096", "-L", _LABEL, "-O", "^mmp", "-E", extended)
+    await programs.run("mke2fs", "-qF", "-t", "ext4", *options, str(path))
+
+
+def has_own_label(mounted: Path) -> bool:
+    """Returns false for a volume of Kvorum 0.4 or of another program. This blocks, and raises ``OSError``."""
+    descriptor = os.open(mounted, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        return fcntl.ioctl(descriptor, _GET_LABEL, bytes(256)).rstrip(b"\0") == _LABEL.encode()
+    except OSError:
+        return False
+    finally:
+        os.close(descriptor)
 
 
 async def superblock(device: str) -> Superblock:

@@ -166,9 +166,9 @@ def test_other_archives_are_no_images(tmp_path: Path) -> None:
         assert oci.read_image(make_archive(tmp_path / name, entry("bin/"), entry("oci-layout"))) is None
 
 
-def test_further_groups_need_a_user_without_a_group_and_a_privileged_container() -> None:
+def test_further_groups_need_a_user_without_a_group() -> None:
     found = [settings(user=user)[0].get("lxc.init.groups") for user in ("www", "33", "www:34", "root")]
     assert found == ["29", "29", None, None] and settings(user="www")[1] == []
-    assert "further groups (29)" in settings("unprivileged: 1", user="www")[1][0]
+    assert settings("unprivileged: 1", user="www")[0]["lxc.init.groups"] == "29"
     with pytest.raises(GuestError, match="user 70000:0 is not among the ids"):
         settings("unprivileged: 1", user="70000")

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cli.containers import with_dashes, with_root_folders
-from kvorum.container.lxc import compiler, first_mount, host, limits, log, owners, raw_lines, staging
+from kvorum.container.lxc import compiler, first_mount, groups, host, limits, log, owners, raw_lines, staging
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.usage import Meter
 from kvorum.core.guest_errors import GuestConfigError, GuestError
@@ -362,3 +362,22 @@ def test_containers_get_whole_and_fast_cores_of_one_socket_first(tmp_path, cores
     for wanted in expected:
         assert limits.choose_processors(2, node, taken, host.read_seats(tmp_path)) == wanted
         taken += wanted
+
+
+def test_only_root_s_own_setpriv_gives_the_groups_that_lxc_drops(tmp_path: Path) -> None:
+    program = "entrypoint: /app\nlxc.init.uid: 7\nlxc.init.groups: 9,70000\n"
+    text = f"unprivileged: 1\n{program}lxc.idmap: u 0 {os.geteuid()} 99\nlxc.idmap: g 0 100000 99\n"
+    assert groups.user_of(config := configured(text)) == (7, 0, (9,))
+    assert groups.user_of(configured(program)) is None
+    (folder := tmp_path / "usr/bin").mkdir(0o755, parents=True)
+    (folder / "busybox").touch(0o755)
+    for link in (os.symlink, os.link):
+        link(folder / "busybox", folder / "setpriv")
+        assert "lacks" in groups.obstacle(config, tmp_path)
+        (folder / "setpriv").unlink()
+    (folder / "setpriv").touch(0o755)
+    assert not groups.obstacle(config, tmp_path)
+    for line in ("env: LD_PRELOAD=/a", "lxc.environment.runtime: LD_AUDIT=/a", "mp0: /a,mp=/usr"):
+        assert groups.obstacle(configured(text + line), tmp_path)
+    folder.chmod(0o777)
+    assert groups.obstacle(config, tmp_path)
