@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import base64
 import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
 
+import published_debian
 import pytest
+from lab_fixtures import kernel_image
 from lab_tools.vm import Vm
 
-from kvorum.lab import templates
+from kvorum.lab import rootfs, templates
 
 CONFIG = """\
 rootfs: local:100/vm-100-disk-0.raw
@@ -28,7 +33,6 @@ modprobe -a bridge veth fuse
 ip link add vmbr0 up type bridge vlan_filtering 1
 apparmor_parser /etc/apparmor.d/usr.bin.lxc-start
 lxcfs /var/lib/lxcfs </dev/null >/dev/null 2>&1 &
-base64 -d | tar -xz -C /tmp/root
 until test -e /var/lib/lxcfs/proc; do sleep 0.2; done
 """
 # The machine has no systemd, so this takes the steps of a boot itself, and gives LXC a cgroup.
@@ -38,12 +42,17 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.container import inside
 from kvorum.container.lxc import cards, compiler, files, host, log, staging, unit
 
 async def boot():
     config, own = ContainerConfig.parse(100, sys.argv[1]), files.Files(100)
     compiled = compiler.compile_config(config, host.read_node(), own, (), staging.device_numbers(config))
     assert not compiled.warnings, compiled.warnings
+    if sys.argv[2:]:
+        tree, task = inside.Tree(inside.Volume(Path("/tmp/root"))), SimpleNamespace(line=print, warn=print)
+        await inside.personalise(tree, task, template=sys.argv[2])
+        await inside.set_up(tree, config, task, has_apparmor=True)
     host.reserve_ids(config.id_map)
     await cards.create(AsyncMock(), 100, "net0", config.cards["net0"], print)
     texts = {own.config: compiled.config, own.seccomp: compiled.seccomp, own.hook: compiled.hook, own.log: ""}
@@ -67,9 +76,8 @@ def test_limits_apparmor_and_vlans_confine_a_container(real_kernel: Vm) -> None:
         done = real_kernel.run("lxc-attach", "-n", "100", "--", "sh", "-c", script, check=False)
         return done.returncode, (done.stdout + done.stderr).strip()
 
-    real_kernel.shell(
-        PREPARE, input=base64.b64encode(templates.busybox().read_bytes()).decode(), timeout_s=300
-    )
+    template = base64.b64encode(templates.busybox().read_bytes()).decode()
+    real_kernel.shell(PREPARE + "base64 -d | tar -xz -C /tmp/root", input=template, timeout_s=300)
     real_kernel.python(BOOT, CONFIG, timeout_s=600)
     pid = real_kernel.shell("lxc-info -n 100 -p -H").strip()
     profile, status = (real_kernel.shell(f"cat /proc/{pid}/{file}") for file in ("attr/current", "status"))
@@ -88,3 +96,41 @@ def test_limits_apparmor_and_vlans_confine_a_container(real_kernel: Vm) -> None:
     assert {vlan["vlan"]: "PVID" in vlan.get("flags", ()) for vlan in port["vlans"]} == {20: True, 30: False}
     assert "rate 8Mbit" in real_kernel.shell("tc qdisc show dev veth100i0")
     real_kernel.shell("lxc-stop -n 100 --kill")
+
+
+@pytest.fixture
+def with_debian(tmp_path: Path) -> Iterator[Vm]:
+    """A machine like ``real_kernel``, with Debian's template on a disk. Emulated, it would unpack slowly."""
+    (tree := tmp_path / "tree").mkdir()
+    subprocess.run(["tar", "-xf", published_debian.template(), "--numeric-owner", "-C", tree], check=True)
+    rootfs.write_disk(tree, tmp_path / "disk", 256 << 20)
+    drive = ("-drive", f"file={tmp_path}/disk,format=raw,if=virtio,cache=unsafe")
+    clock = (
+        "-icount",
+        "shift=1",
+    )  # it counts instructions, so a busy host lets none of systemd's timeouts expire
+    with Vm(kernel_image(zfs=False), tmp_path, options=(*drive, *clock), boot_s=600) as machine:
+        machine.shell(
+            PREPARE + "mount /dev/vdc /tmp/root; ip address add 192.0.2.1/24 dev vmbr0", timeout_s=300
+        )
+        yield machine
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("more", ["unprivileged: 1"], ids=["default"])
+def test_debians_template_comes_up_healthy_under_apparmor(with_debian: Vm, more: str) -> None:
+    def inside(script: str) -> str:
+        done = with_debian.run(
+            "lxc-attach", "-n", "100", "--", "sh", "-c", script, check=False, timeout_s=900
+        )
+        return (done.stdout + done.stderr).strip()
+
+    config = f"rootfs: local:100/vm-100-disk-0.raw\nnet0: name=eth0,bridge=vmbr0,ip=192.0.2.7/24\n{more}\n"
+    assert with_debian.python(BOOT, config, "debian.tar", timeout_s=600) == ""
+    inside("until [ -S /run/systemd/private ]; do sleep 2; done; systemctl is-system-running --wait")
+    assert inside("systemctl is-system-running; systemctl --failed --no-legend") == "running"
+    assert "(enforce)" in with_debian.shell("cat /proc/$(lxc-info -n 100 -p -H)/attr/current")
+    inside("/usr/lib/systemd/systemd-networkd-wait-online --ipv4 --timeout 600")
+    assert inside("ping -c 1 -w 60 192.0.2.1 >/dev/null && hostname -I") == "192.0.2.7"
+    assert inside("findmnt -no FSTYPE /tmp; mount -t tmpfs none /mnt") == "tmpfs"
+    assert (inside("mount -t ramfs none /srv") == "") == ("nesting" in more)
