@@ -1,7 +1,9 @@
 """Makes texts with long runs, and finds the readers whose time grows faster than such a text.
 
 The steps of a regular expression can't be counted. So a reader's processor time for one long text is compared
-with its own time for 16 short ones. Both are equal for a linear reader, whatever the machine's speed or load.
+with its own time for as many characters in short texts. A linear reader needs the same time for both, and a
+quadratic one up to 512 times as long. Noise can only make a reader pass, unless it slows the long text down
+a hundredfold and by seconds, three times in a row.
 """
 
 from __future__ import annotations
@@ -19,6 +21,8 @@ from typing import NamedTuple
 from kvorum.core.memo import TextMemo
 
 Reader = Callable[[str], object]
+SHORT, MEDIUM, LONG = 256, 2048, 128 << 10
+FACTOR, SLACK_S = 100, 3.0
 COUNTER = "\uf8ff"
 """In a run's unit, this becomes a number that counts up."""
 UNITS = (*' \n0a.,;:=-/#%\\"[{', "a,", "1.", "a\n", f"{COUNTER},", f"a{COUNTER}=1,", f"a{COUNTER}: 1\n")
@@ -60,30 +64,38 @@ def measuring() -> Iterator[None]:
         signal.signal(signal.SIGVTALRM, before)
 
 
+def _took_s(read: Reader, text: str, enough_s: float = SLACK_S) -> float:
+    TextMemo.clear_all()
+    began = time.thread_time()
+    with contextlib.suppress(Exception, _TimeIsUp):  # other tests judge the refusals
+        signal.setitimer(signal.ITIMER_VIRTUAL, 1.2 * enough_s)
+        try:
+            read(text)
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+    return time.thread_time() - began
+
+
+def _share_of_limit(read: Reader, run: Run) -> float:
+    short, count, began = run.text(SHORT), 0, time.thread_time()
+    while (spent_s := time.thread_time() - began) < 0.03 or not count:  # several ticks of a coarse clock
+        _took_s(read, short)
+        count += 1
+    limit_s = SLACK_S + FACTOR * spent_s / count * LONG / SHORT
+    return _took_s(read, run.text(LONG), limit_s) / limit_s
+
+
 def is_superlinear(read: Reader, run: Run) -> bool:
-    """Returns true only if the long text takes five times as long as the short ones, three times in a row."""
-
-    def took(size: int, enough_s: float = 1.0) -> float:
-        text = run.text(size)
-        TextMemo.clear_all()
-        began = time.thread_time()
-        with contextlib.suppress(Exception, _TimeIsUp):  # other tests judge the refusals
-            signal.setitimer(signal.ITIMER_VIRTUAL, 1.2 * enough_s)
-            try:
-                read(text)
-            finally:
-                signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        return time.thread_time() - began
-
-    def exceeds(size: int) -> bool:
-        limit_s = 0.05 + 5 * sum(took(size // 16) for _ in range(16))
-        return took(size, limit_s) > limit_s
-
-    if (first := took(2048)) > 1:  # exponential, unless the reader had to load its code
-        return took(2048) > 1 and took(2048) > 1
-    if first < 0.0015 or (first := took(2048)) < 16 * took(256):
-        return False
-    return all(exceeds(8192 if first > 0.01 else 32768) for _ in range(3))
+    """Returns whether a reader exceeds its limit. A quick look at a medium text lets most readers pass."""
+    medium = run.text(MEDIUM)
+    for _ in range(3):
+        if (took_s := _took_s(read, medium)) < 0.0015:
+            return False
+        if took_s < SLACK_S and took_s < 2 * MEDIUM / SHORT * _took_s(read, run.text(SHORT)):
+            return False
+    if all(_took_s(read, medium) > SLACK_S for _ in range(3)):  # exponential, so the short text is no measure
+        return True
+    return all(_share_of_limit(read, run) > 1 for _ in range(3))
 
 
 def runs_in(sample: str, chance: random.Random) -> list[Run]:
