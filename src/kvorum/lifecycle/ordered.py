@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from kvorum.access.rights.tenants import tenants_of
@@ -20,7 +20,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.start_order import Group, backwards, groups, shutdown_s
+from kvorum.lifecycle.start_order import TENANTS_DOWN_S, Group, backwards, groups, shutdown_s
 
 WORKERS = 4
 """The default number of guests that are started or shut down at the same time."""
@@ -93,8 +93,38 @@ async def shut_down_in_order(
                 if manager.running(vmid) is None:
                     return
 
-    steps = backwards({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, shut_down, log, manager.label)
+    startups = {vmid: _startup(manager, vmid) for vmid in vmids}
+    action = _bounded_by_tenant(shut_down, startups, manager.label)
+    await walk_groups(backwards(startups), workers, action, log, manager.label)
+
+
+def _bounded_by_tenant(shut_down: GuestAction, startups: Mapping[int, Startup], label: Label) -> GuestAction:
+    """Once a tenant's guests have taken ``TENANTS_DOWN_S``, the rest of them shut down together.
+
+    So the time limits of many guests don't add up, and none of them is cut short.
+    """
+    left, spent_s, counted_until = set(startups), dict[str, float](), dict[str, float]()
+
+    async def action(vmid: int, log: TaskLog) -> None:
+        if vmid not in left:
+            return
+        tenants, began = startups[vmid].tenants, time.monotonic()
+        if late := {name for name in tenants if spent_s.get(name, 0) >= TENANTS_DOWN_S}:
+            rest = sorted(other for other in left if startups[other].tenants & late)
+            left.difference_update(rest)
+            log.line(f"the guests of {min(late)} have taken {TENANTS_DOWN_S} s, so the rest stop together")
+            await walk(rest, len(rest), shut_down, log, label)
+            return
+        left.remove(vmid)
+        try:
+            await shut_down(vmid, log)
+        finally:
+            now = time.monotonic()
+            for name in tenants:  # shutdowns that overlap count once
+                spent_s[name] = spent_s.get(name, 0) + now - max(began, counted_until.get(name, began))
+                counted_until[name] = now
+
+    return action
 
 
 async def walk_groups(

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -349,3 +349,25 @@ async def test_a_tenant_holds_up_neither_the_boot_nor_the_shutdown_for_long(
     ]  # fmt: skip
     text = (await world.down()).text
     assert "VM 100 (timeout = 600 " in text and "VM 102 (timeout = 9000 " in text
+
+
+@pytest.mark.parametrize(("role", "total_s"), [("PVEVMAdmin", 1500), ("PVEVMUser", 4000)])
+async def test_the_shutdowns_of_a_tenants_guests_do_not_add_up(
+    world: World, monkeypatch: pytest.MonkeyPatch, role: str, total_s: int
+) -> None:
+    vmids, times, stopped = range(100, 108), [0.0], []
+    rights = "".join(f"acl:1:/vms/{vmid}:a@pve:{role}:\n" for vmid in vmids)
+    await world.store.write("user.cfg", f"user:a@pve:1:0::::::\n{rights}")
+    for vmid in vmids:
+        await world.guest(vmid, f"startup: {vmid},down=500\n")
+
+    async def hang(operation: Operation) -> None:
+        end = times[-1] + operation.timeout
+        await asyncio.sleep(0)
+        times.append(end)
+        stopped.append(operation.vmid)
+
+    monkeypatch.setattr(ordered, "time", Mock(monotonic=lambda: times[-1]))
+    monkeypatch.setattr(ordered, "power", Mock(submit=lambda _, each: Mock(run=lambda _: hang(each))))
+    await ordered.shut_down_in_order(world.manager, vmids, Origin.HOST, "root@pam", Lines())
+    assert (times[-1], sorted(stopped)) == (total_s, [*vmids])

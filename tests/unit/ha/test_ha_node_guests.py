@@ -72,3 +72,19 @@ async def test_the_last_replication_asks_for_one_run_even_during_another(
     runner.run, runner.status = AsyncMock(), lambda id: status
     await services.get(NodeShutdown).replicate(Lines())
     assert [call.args[0] for call in runner.run.await_args_list] == ["100-0"]
+
+
+@pytest.mark.parametrize(
+    ("vmid", "going", "seconds"), [(100, True, 600), (100, False, 9000), (101, True, 9000)]
+)
+async def test_a_tenants_down_is_limited_only_while_the_node_waits(
+    monkeypatch: pytest.MonkeyPatch, vmid: int, going: bool, seconds: int
+) -> None:
+    manager, submit = Mock(store=MemoryStore("n1")), Mock(return_value=AsyncMock())
+    await manager.store.write("user.cfg", "user:a@pve:1:0::::::\nacl:1:/vms/100:a@pve:PVEVMAdmin:\n")
+    manager.running.return_value.config.startup.down_s = 9000
+    monkeypatch.setattr(ha_guests.power, "submit", submit)
+    guests = NodeGuests(manager, Mock(), Mock(), Mock(), Mock(), Mock())
+    guests.announce_shutdown(going=going)
+    await guests.stop(vmid, None, Lines())
+    assert submit.call_args.args[1].timeout == seconds
