@@ -22,7 +22,7 @@ from kvorum.guests.config.pending import SECTION
 from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.configs import CLASSES, parse_config
 from kvorum.guests.status.statistics import read_records
-from kvorum.storage import Storages
+from kvorum.storage import StorageError, Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
 from kvorum.storage.names import file_name, is_lun, owner, wwid_of
 from kvorum.store import File, Store
@@ -169,6 +169,17 @@ def references_of(store: Store, type: GuestType, hint: str) -> Iterator[VolumeRe
     for vmid, path in store.guests().items():
         if GuestType.of_path(path) is type and (file := store.read(path)) is not None and hint in file.text:
             yield from volume_references(parse_config(int(vmid), file.text, path))
+
+
+async def check_no_vm_waits(store: Store, storages: Storages, vmid: int, used: Collection[str]) -> None:
+    """Refuse a request for a container on the storages ``used``, before ``waiting_for`` fails its task."""
+    for ref in references_of(store, GuestType.VM, f"vm-{vmid}-"):
+        volume = ref.volume
+        if owner(volume) == vmid and volume.storage in used and not await storages.of(volume).exists(volume):
+            raise StorageError(
+                f"CT {vmid} can't get a new volume, because VM {ref.vmid} names the missing volume "
+                f"'{volume}' as {ref.location}; remove that from the VM, or choose another id"
+            )
 
 
 async def check_luns(

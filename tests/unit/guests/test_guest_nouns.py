@@ -49,7 +49,7 @@ EXCEPTIONS = {
     "containers take another branch": """
         backup/restore/ backup/restore_test/boot guests/config/references:remedy operations/rights/settings
         lifecycle/stale_locks:_explain operations/disk_move/reassign:check operations/disk_move/rescan
-        guests/claims:waiting_for""",
+        guests/claims:waiting_for guests/claims:check_no_vm_waits""",
     "no guest has the id, or the message is about no single guest": """
         operations/leftovers operations/methods/cluster_bulk protection/setup/planning:guest problems/cluster
         replication/copies/guard:_disown_copies replication/jobs/checks""",

@@ -19,6 +19,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import listed
 from kvorum.guests import firewall
+from kvorum.guests.claims import check_no_vm_waits
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, Card, ContainerConfig, environment
@@ -137,6 +138,7 @@ class Creation:
             raise ParameterError({ROOT: "a new container needs a new root volume; write STORAGE:GIB"})
         config.check_distinct(config.settings)
         await new.check()
+        await check_no_vm_waits(ctx.store, self._storages, vmid, {name for name, _ in new.wanted.values()})
 
         async def run(log: TaskLog) -> None:
             if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):

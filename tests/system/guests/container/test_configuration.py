@@ -255,6 +255,8 @@ async def test_a_vm_that_begins_to_wait_after_the_request_is_noticed_too(world: 
     with pytest.raises(StorageError, match="VM 101 names the missing volume"):
         await work.run(Lines())
     assert world.has_nothing
+    with pytest.raises(StorageError, match="VM 101 names the missing volume"):
+        await method.handler(world.context(), decoded)  # the next request starts no task
 
 
 async def test_a_tenant_creates_a_container_and_reaches_nothing_of_the_node(world: World) -> None:
