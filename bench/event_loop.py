@@ -30,6 +30,8 @@ from figures import median, show
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import TextMemo
+from kvorum.guests.config.document import Document
+from kvorum.operations.snapshots.requests import MAX_LINES, MAX_SNAPSHOTS
 from kvorum.store.tree import MAX_FILE_BYTES
 
 sys.path[:0] = [str(Path(__file__).parents[1] / folder) for folder in ("tests/shared", "packaging")]
@@ -105,6 +107,43 @@ async def guest(type: GuestType, cluster: Any, largest: bool) -> Steps:
     part += "".join(f"{key}: {value}\n" for key, value in sorted(settings.items()))
     snapshots = range(MAX_FILE_BYTES // (len(part) + 100) - 1 if largest else 1)
     text = part + "".join(f"\n[s{n}]\n{part}snaptime: {n}\n" for n in snapshots)
+    return await steps_for(type, cluster, vmid, text, settings)
+
+
+async def short_lines(cluster: Any, largest: bool) -> Steps:
+    """Sets up a container whose file is full of empty lines of notes, as a restore writes them."""
+    vmid = next(_numbers)
+    settings = container_settings(vmid, largest=False)
+    notes = {"description": "\n" * (MAX_FILE_BYTES // 3 - 6000 if largest else 1)}
+    text = Document.parse("lxc.init.uid: 1\n" * (1000 if largest else 1)).edit(settings | notes).render()
+    return await steps_for(GuestType.CONTAINER, cluster, vmid, text, settings)
+
+
+async def many_snapshots(cluster: Any, largest: bool) -> Steps:
+    """Sets up a container at both limits for snapshots. All of these have the same parent."""
+    vmid, count = next(_numbers), MAX_SNAPSHOTS if largest else ROUNDS + 1
+    settings = container_settings(vmid, largest=False)
+    settings |= {f"dev{n}": f"/dev/ttyS{n}" for n in range(MAX_LINES // MAX_SNAPSHOTS - 8)}
+    part = "".join(f"{key}: {value}\n" for key, value in sorted(settings.items()))
+    parents = ["", *(f"parent: s{min(n, ROUNDS - 1)}\n" for n in range(count))]
+    text = part + "".join(f"\n[s{n}]\n{part}{parents[n]}snaptime: {n}\n" for n in range(count))
+    path, doomed = f"/nodes/n1/lxc/{vmid}/snapshot", reversed(range(ROUNDS))
+
+    async def delete() -> None:
+        await cluster.wait(await cluster.call("DELETE", f"{path}/s{next(doomed)}", {"force": 1}))
+        assert "snapstate" not in cluster.store.read(f"nodes/n1/lxc/{vmid}.conf").text
+
+    return {
+        **await steps_for(GuestType.CONTAINER, cluster, vmid, text, settings),
+        "describe": lambda: cluster.call("PUT", f"{path}/s1/config", {"description": next(_numbers)}),
+        "delete": delete,
+    }
+
+
+async def steps_for(
+    type: GuestType, cluster: Any, vmid: int, text: str, settings: Mapping[str, str]
+) -> Steps:
+    """Stores a guest's file, and returns the requests that read or change it."""
     file, path = type.config_path("n1", vmid), f"/nodes/n1/{type.api}/{vmid}"
     await cluster.store.write(file, text)
     await cluster.store.write(
@@ -132,6 +171,8 @@ async def guest(type: GuestType, cluster: Any, largest: bool) -> Steps:
 
 CASES: dict[str, Callable[[Any, bool], Awaitable[Steps]]] = {
     "container": partial(guest, GuestType.CONTAINER),
+    "short-lines": short_lines,
+    "snapshots": many_snapshots,
     "vm": partial(guest, GuestType.VM),
     "blocklist": firewall_files.blocklist,
     "firewall-rules": firewall_files.guest_rules,

@@ -174,13 +174,17 @@ def with_raw_lines(config: C, raw: Iterable[RawLine], name: str = "") -> C:
 
 def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     """Returns a guest's snapshots by name."""
-    by_name = {}
-    for name in config.document.sections:
-        if name != SECTION and ":" not in name:
-            settings = config.document.values(name)
-            notes = config.document.section_description(name)
-            by_name[name] = Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
-    return by_name
+    return {name: _read(config, name) for name in names_of(config)}
+
+
+def names_of(config: GuestConfig) -> list[str]:
+    """Returns the names of a guest's snapshots, without reading their sections."""
+    return [name for name in config.document.sections if name != SECTION and ":" not in name]
+
+
+def _read(config: GuestConfig, name: str) -> Snapshot:
+    settings, notes = config.document.values(name), config.document.section_description(name)
+    return Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
 
 
 def with_snapshot(config: C, added: Snapshot) -> C:
@@ -194,9 +198,8 @@ def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
 
     Unlike a user's snapshots, they never keep the guest from migrating.
     """
-    if not any(name.startswith("replica-") for name in config.document.sections):
-        return {}  # saves reading all snapshots
-    return {name: each for name, each in snapshots(config).items() if is_restore_point(each)}
+    found = (_read(config, name) for name in names_of(config) if name.startswith("replica-"))
+    return {each.name: each for each in found if is_restore_point(each)}
 
 
 def is_restore_point(snapshot: Snapshot) -> bool:
@@ -226,11 +229,10 @@ def unsettled(config: GuestConfig) -> bool:
 
 def snapshot(config: GuestConfig, name: str) -> Snapshot:
     """Returns one snapshot. Raises ``GuestError`` if there is none with this name."""
-    by_name = snapshots(config)
-    if name not in by_name:
-        names = ", ".join(sorted(by_name)) or "none"
+    if name not in names_of(config):
+        names = ", ".join(sorted(names_of(config))) or "none"
         raise GuestError(f"snapshot '{name}' does not exist; {config.label} has: {names}")
-    return by_name[name]
+    return _read(config, name)
 
 
 def check_name(config: GuestConfig, name: str) -> None:
@@ -243,7 +245,7 @@ def check_name(config: GuestConfig, name: str) -> None:
         raise GuestError(
             f"a snapshot can't be called '{name}', because the name is reserved; choose another name"
         )
-    if name in snapshots(config):
+    if name in names_of(config):
         raise GuestError(f"snapshot name '{name}' already used").because(ErrorCode.NAME_TAKEN, name=name)
 
 
@@ -379,33 +381,30 @@ def deleted(config: C, name: str) -> C:
     ``unused``.
     """
     target = snapshot(config, name)
-    after = _with_section(config, name, {}, "")
-    for other in snapshots(after).values():
-        if other.parent == name:
-            after = _with_section(
-                after, other.name, _child_of(other.settings, target.parent), other.description
-            )
+    others = {other: config.document.values(other) for other in names_of(config) if other != name}
+    children = {other: {"parent": target.parent} for other in others if others[other].get("parent") == name}
+    after = config.with_document(config.document.with_values(children).with_section(name, {}))
     parent = {"parent": target.parent} if target.parent and config.text("parent") == name else {}
     removed_keys = frozenset({"parent"} if config.text("parent") == name and not parent else ())
     after = after.edit(parent, removed_keys | _lock_keys(config, Step.DELETE))
-    other_disks = [disk for other in snapshots(after).values() for disk in other.disks.values()]
-    referenced = {disk.file for disk in other_disks}
+    distinct = {setting for settings in others.values() for setting in settings.items()}
+    drives = ({key: value} for key, value in distinct if is_disk_key(key))
+    referenced = {disk.file for each in drives for disk in _disks(config.vmid, each, foreign=False).values()}
     return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
 
 
 def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
     """Returns the configuration with other volumes in its snapshots. ``names`` maps old ids to new ones."""
+    changes: dict[str, dict[str, str]] = {}
     for each in snapshots(config).values():
-        settings = dict(each.settings)
-        for key, disk in parse_drives(settings).items():
+        settings = changes[each.name] = {}
+        for key, disk in parse_drives(each.settings).items():
             if names.get(disk.file, disk.file) != disk.file:
                 options = {name: value for name, value in disk.options.items() if name != "format"}
                 settings[key] = str(Disk(names[disk.file], options))
-        if (memory := settings.get("vmstate", "")) in names:
+        if (memory := each.settings.get("vmstate", "")) in names:
             settings["vmstate"] = names[memory]
-        if settings != each.settings:
-            config = _with_section(config, each.name, settings, each.description)
-    return config
+    return config.with_document(config.document.with_values(changes))
 
 
 def described(config: C, name: str, description: str) -> C:
@@ -435,11 +434,6 @@ def _lock_keys(config: GuestConfig, *steps: Step) -> frozenset[str]:
     never removes the lock of a newer operation.
     """
     return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
-
-
-def _child_of(settings: Mapping[str, str], parent: str) -> dict[str, str]:
-    rest = {key: value for key, value in settings.items() if key != "parent"}
-    return {**rest, "parent": parent} if parent else rest
 
 
 def _with_unused(config: C, drives: Iterable[Disk]) -> C:

@@ -233,3 +233,25 @@ def test_two_sections_of_one_name_are_read_as_one() -> None:
         "d": ("4", 9),
     }
     assert document.sections == ("x", "y") and document.section_description("x") == "first\nsecond\n"
+
+
+def test_a_change_of_all_snapshots_takes_linear_work() -> None:
+    old, new = "old:vm-100-disk-0", "new:vm-100-disk-0"
+
+    def work(count: int) -> int:
+        many = config("[top]\n" + "".join(f"[s{n}]\nparent: top\nscsi0: {old}\n" for n in range(count)))
+
+        def change() -> None:
+            text = tree.with_volumes_renamed(tree.deleted(many, "top"), {old: new}).document.render()
+            assert text == "".join(f"[s{n}]\nscsi0: {new}\n" for n in range(count))
+
+        return lines_run(change)
+
+    assert work(160) < 10 * work(20)
+
+
+def test_notes_of_very_many_lines_stay_whole_in_few_lines() -> None:
+    notes = "\n= %0A =41 ä\r \n" * 4000
+    after = config(tree.described(config().edit({"description": notes}), "one", notes).document.render())
+    assert after.document.description == tree.snapshot(after, "one").description == notes
+    assert len(after.document.lines) <= 3001

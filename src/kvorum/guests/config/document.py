@@ -19,6 +19,7 @@ repeat or be empty, their order counts, and no edit changes them.
 
 from __future__ import annotations
 
+import binascii
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -37,6 +38,9 @@ _RAW_PROSE = ("lxc.environment", "lxc.execute.", "lxc.hook.", "lxc.init.")
 """The raw keys whose values are commands or variables, in which a ``#`` begins no comment."""
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
+_LONE_PERCENT = re.compile(r"%(?![0-9A-Fa-f]{2})")
+_LINES_WITH_NOTES = 3000
+"""Notes don't make a file longer than this, because each line costs time. The rest of them share a line."""
 _ENCODED = re.compile(
     r"[\x00-\x09\x0b-\x1f%\x7f\x85\u2028\u2029]|(?:(?<=vm)|(?<=base)|(?<=subvol))-(?=\d+-)|(?<=\.scsi)-"
 )
@@ -105,7 +109,7 @@ class Part:
     def notes(self) -> str:
         """The text of the comments, percent-decoded."""
         notes = (_note(line) for line in self.lines if "#" in line)
-        return unquote(plain_text.readable("".join(f"{note}\n" for note in notes if note is not None)))
+        return _decoded(plain_text.readable("".join(f"{note}\n" for note in notes if note is not None)))
 
     def unparsed_lines(self) -> Iterator[tuple[int, str]]:
         """Returns the numbers and texts of the lines that are not a setting, a comment or a section title."""
@@ -248,6 +252,16 @@ class Document:
         first = parts[0].first_line
         return replace(self, lines=(*self.lines[:first], *lines, *self.lines[first + len(parts[0].lines) :]))
 
+    def with_values(self, sections: Mapping[str, Mapping[str, str]]) -> Document:
+        """Change existing settings in many sections at once. An empty value deletes its setting."""
+        lines: list[str] = []
+        for part in self.parts:
+            if values := sections.get(part.name):
+                lines += _updated([line for line in part.lines if values.get(_key(line) or "") != ""], values)
+            else:
+                lines += part.lines
+        return replace(self, lines=tuple(lines))
+
     @cached_property
     def _by_name(self) -> Mapping[str, list[Part]]:
         by_name: dict[str, list[Part]] = {}
@@ -265,7 +279,7 @@ class Document:
         position = later_sections[0] if later_sections else len(lines)
         text = [
             f"[{name}]",
-            *_comment(description),
+            *_comment(description, len(lines)),
             *(_setting(key, value) for key, value in settings.items()),
         ]
         text = [*text, ""] if later_sections else ["", *text] if lines else text
@@ -284,7 +298,7 @@ class Document:
 
     def _with_notes(self, lines: Sequence[str], text: str, position: int) -> list[str]:
         rest = [line for line in lines if _note(line) is None]
-        for offset, line in enumerate(_comment(text)):
+        for offset, line in enumerate(_comment(text, len(self.lines) - len(lines) + len(rest))):
             self._insert(rest, position + offset, line)
         return rest
 
@@ -371,11 +385,19 @@ def _last_text(lines: Sequence[str]) -> int:
     return next((index for index in range(len(lines), 0, -1) if lines[index - 1].strip()), 0)
 
 
-def _comment(text: str) -> list[str]:
+def _decoded(text: str) -> str:
+    """Like ``unquote``, which takes a step in Python for each escape. Quoted-printable is decoded in C."""
+    if "%" not in text or _LONE_PERCENT.search(text):
+        return unquote(text)
+    return binascii.a2b_qp(text.replace("=", "=3D").replace("%", "=").encode()).decode(errors="replace")
+
+
+def _comment(text: str, other_lines: int) -> list[str]:
     """Convert the description of a guest or a section to comment lines.
 
     Only ``%``, ASCII control characters and other characters that could end a line are percent-encoded. So
     is a dash in a disk's name, because a comment that names a disk keeps it from being removed.
     """
     text = _ENCODED.sub(lambda match: quote(match[0]).replace("-", "%2D"), text)
-    return [f"#{line}" for line in text.removesuffix("\n").split("\n")] if text else []
+    lines = text.removesuffix("\n").split("\n", max(0, _LINES_WITH_NOTES - other_lines - 1)) if text else []
+    return ["#" + line.replace("\n", "%0A") for line in lines]

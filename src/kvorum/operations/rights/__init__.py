@@ -7,7 +7,7 @@ An API method describes its request, and never checks a setting or a volume itse
 Only this package imports its modules ``settings``, ``volumes`` and ``containers``.
 """
 
-from kvorum.operations.rights.filters import restored_filter
+from kvorum.operations.rights.filters import restored_filter, rolled_back_filter
 from kvorum.operations.rights.requests import (
     MAY_CLONE,
     Request,
@@ -28,5 +28,6 @@ __all__ = [
     "check_target",
     "kept_for_root",
     "restored_filter",
+    "rolled_back_filter",
     "with_lines_kept_for_root",
 ]

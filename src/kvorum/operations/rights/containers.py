@@ -43,6 +43,7 @@ _PRIVILEGES = {
 }
 """The settings that each privilege covers, without their index. All others need ``VM.Config.Options``."""
 _BY_FAMILY = {family: privilege for privilege, families in _PRIVILEGES.items() for family in families}
+_MAX_RAW_LINES = 1000
 
 
 def check_change(
@@ -73,7 +74,10 @@ def check_whole(
         )
     for key in sorted({*new, *present}):
         _check_same(ctx, key, (present.get(key, ""), was_privileged), (new.get(key, ""), privileged))
-    before = _root_lines(config.raw if isinstance(config, ContainerConfig) else (), was_privileged)
+    own = config.raw if isinstance(config, ContainerConfig) else ()
+    if len(raw) > max(_MAX_RAW_LINES, len(own)) and not ctx.identity.is_root:
+        raise PermissionDenied(f"only root can set more than {_MAX_RAW_LINES} lxc.* lines; ask root to do it")
+    before = _root_lines(own, was_privileged)
     after = _root_lines(raw, privileged)
     if before != after and not ctx.identity.is_root:
         key, _ = min({*before} ^ {*after} or after)

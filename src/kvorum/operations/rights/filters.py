@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from kvorum.core import property_string
-from kvorum.core.errors import PermissionDenied
 from kvorum.guests import firewall
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import sort_key
@@ -17,7 +16,7 @@ _PRIVILEGE = "VM.Config.Network"
 
 @dataclass(frozen=True, slots=True)
 class RestoredFilter:
-    """The firewall of a guest after a restore."""
+    """The firewall of a guest after a restore or a rollback."""
 
     rules: str | None
     """The text of the guest's new rules, or ``None`` if its rules stay."""
@@ -39,16 +38,10 @@ def restored_filter(
     return RestoredFilter(None, cards, tuple(warnings))
 
 
-def check_rolled_back(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> None:
-    """Raise ``PermissionDenied`` if a snapshot's settings would take a card past the guest's rules."""
-    path = f"/vms/{config.vmid}"
-    if ctx.allowed(path, _PRIVILEGE) or not firewall.read(ctx.store, config.vmid):
-        return
-    if keys := _escaping(new, config):
-        raise PermissionDenied(
-            f"Permission check failed ({path}, {_PRIVILEGE}): the snapshot has {keys[0]} without firewall=1; "
-            "ask an administrator to roll back"
-        )
+def rolled_back_filter(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> RestoredFilter:
+    """Like ``restored_filter``, for a snapshot's settings. A rollback never changes the rules."""
+    rules = firewall.read(ctx.store, config.vmid)
+    return restored_filter(ctx, new, rules, config) if rules else RestoredFilter(None)
 
 
 def _escaping(new: Mapping[str, str], config: GuestConfig) -> list[str]:

@@ -14,7 +14,7 @@ from kvorum.guests.config.document import RawLine
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.interface import AllOf, AnyOf, Context, Privilege
-from kvorum.operations.rights import containers, filters, settings, volumes
+from kvorum.operations.rights import containers, settings, volumes
 
 MAY_CLONE = AllOf((
     Privilege("/vms/{vmid}", "VM.Clone"),
@@ -165,8 +165,6 @@ def _restore(ctx: Context, request: Request) -> None:
 
 def _roll_back(ctx: Context, request: Request) -> None:
     ctx.require(request.path, "VM.Snapshot", "VM.Snapshot.Rollback")
-    if request.config is not None:
-        filters.check_rolled_back(ctx, request.inherited, request.config)
     if request.config is not None and request.is_container:
         _bring(ctx, request, request.inherited)
     elif request.config is not None:

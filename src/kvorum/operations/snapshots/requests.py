@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights import Request, check_rights, rolled_back_filter
 from kvorum.operations.snapshots.snapshots import Snapshots
 
 NOTES_BYTES = 8 << 10
+MAX_SNAPSHOTS, MAX_LINES = 500, 12_000
+"""Only an administrator may add a snapshot to a larger file, because reading that holds up other requests."""
 
 
 def rows(ctx: Context, vmid: int) -> list[tree.Row]:
@@ -24,6 +27,12 @@ def take(ctx: Context, vmid: int, name: str, description: str, *, with_memory: b
     """Returns the task that takes a snapshot. Raises ``KvorumError``."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     config = snapshots.check_taking(vmid, name)
+    count, lines = len(tree.names_of(config)), len(config.document.lines)
+    if (count >= MAX_SNAPSHOTS or lines >= MAX_LINES) and not ctx.allowed("/", "Sys.Modify"):
+        raise GuestError(
+            f"{config.label} has {count} snapshots in {lines} lines, and the limits are {MAX_SNAPSHOTS} and "
+            f"{MAX_LINES}; delete a snapshot first"
+        )
 
     async def run(log: TaskLog) -> None:
         await snapshots.take(vmid, name, description=description, with_memory=with_memory, who=who, log=log)
@@ -54,7 +63,10 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool) -> Work:
     )
 
     async def run(log: TaskLog) -> None:
-        await snapshots.roll_back(vmid, name, who=who, log=log)
+        filter = rolled_back_filter(ctx, snapshot.settings, manager.registry.config(vmid))
+        for warning in filter.warnings:
+            log.warn(warning)
+        await snapshots.roll_back(vmid, name, who=who, log=log, cards=filter.cards)
         if start and not snapshot.resumes_guest:
             await power.start(manager, vmid, who, log)
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import time
 import uuid
+from collections.abc import Mapping
 
 import msgspec
 
@@ -216,10 +217,13 @@ class Snapshots:
             await self._storages.of(snapshot.memory).size(snapshot.memory)
         return config, snapshot
 
-    async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
+    async def roll_back(
+        self, vmid: int, name: str, *, who: str, log: TaskLog, cards: Mapping[str, str] | None = None
+    ) -> None:
         """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
 
         The guest resumes only if the snapshot has saved memory and includes all of the guest's disks.
+        ``cards`` replace those in the snapshot itself, so that they also count after a crash.
 
         Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
         step fails, the node retries until the rollback is complete.
@@ -228,8 +232,9 @@ class Snapshots:
             Operation(Kind.ROLLBACK, vmid, Origin.USER, f"rollback to '{name}'")
         ):
             config, snapshot = await self.check_rollback(vmid, name)
+            target = config.with_document(config.document.with_values({name: cards or {}}))
             try:
-                await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
+                await self._registry.replace(config, tree.marked(target, name, Step.ROLL_BACK), who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
                 await run_to_completion(self._finish_or_undo(vmid, log))

@@ -14,6 +14,7 @@ from tenants import MINE, Rights, Tenants
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.backup.restore_test.containers import isolated
 from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import ContainerConfig
@@ -24,6 +25,7 @@ from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.operations.rights import Request, check_rights, kept_for_root
 from kvorum.operations.rights.containers import with_root_lines
+from kvorum.operations.snapshots import requests as snapshots
 from kvorum.replication.copies.clone import cloned
 from kvorum.storage import StorageError
 
@@ -277,12 +279,32 @@ async def test_a_refusal_quotes_no_value(world: World, line: str) -> None:
     assert "hunter2" not in str(refusal.value)
 
 
-async def test_a_rollback_takes_no_card_past_the_firewall(world: World) -> None:
+@pytest.mark.parametrize(("has_rules", "may"), [(True, False), (True, True), (False, False)])
+async def test_a_rollback_takes_no_card_past_the_firewall(world: World, has_rules: bool, may: bool) -> None:
     old = f"{BARE}net0: name=eth0,bridge=vmbr0"
-    request, rights = brought(Kind.ROLLBACK, old, f"{old},firewall=1"), {(PATH, "VM.Snapshot.Rollback")}
-    assert world.allows(request, rights)
-    await world.store.write(f"firewall/{CT}.fw", "[OPTIONS]\nenable: 1\n")
-    assert world.allows(request) and not world.allows(request, rights)
+    await world.store.write(f"nodes/n1/lxc/{CT}.conf", f"{old},firewall=1\n[old]\n{old}\nmemory: 99\n")
+    if has_rules:
+        await world.store.write(f"firewall/{CT}.fw", "[OPTIONS]\nenable: 1\n")
+    ctx = world.context(EVERYTHING if may else {(PATH, "VM.Snapshot.Rollback")})
+    await (await snapshots.roll_back(ctx, CT, "old", start=False)).run(log := Lines())
+    config = world.node.manager.registry.config(CT)
+    assert config.memory_mib == 99
+    assert (
+        ("firewall=1" in config.text("net0")) == ("keeps firewall=1" in log.text) == (has_rules and not may)
+    )
+
+
+@pytest.mark.parametrize("text", ["#\n" * 12_000, "".join(f"[s{n}]\n" for n in range(500))], ids=len)
+async def test_only_an_administrator_adds_a_snapshot_to_a_long_file(world: World, text: str) -> None:
+    await world.store.write(f"nodes/n1/lxc/{CT}.conf", BARE + text)
+    snapshots.take(world.context(EVERYTHING), CT, "new", "")
+    with pytest.raises(GuestError, match="delete a snapshot first"):
+        snapshots.take(world.context({(PATH, "VM.Snapshot")}), CT, "new", "")
+
+
+async def test_a_backup_brings_no_flood_of_raw_lines(world: World) -> None:
+    for count in (1000, 1001):
+        assert world.allows(brought(Kind.RESTORE, BARE + "lxc.init.uid: 1\n" * count)) == (count == 1000)
 
 
 async def test_the_right_to_restore_gives_neither_a_login_nor_an_unfiltered_card(
