@@ -49,6 +49,8 @@ def fencing(
 ) -> Row:
     """Returns whether the node had ended before HA gave away its first VM. Silence alone proves nothing."""
     if taken_at is None:
+        if seen.back and frozen_at is not None:
+            return place.row("only-reset", seconds=seen.ran_until - frozen_at, watchdog=watchdog)
         return place.row("no-takeover")
     if (margin := taken_at - seen.ran_until) <= 0:
         return place.row("late", margin=-margin, watchdog=watchdog)

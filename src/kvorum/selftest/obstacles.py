@@ -29,7 +29,9 @@ from kvorum.replication.copies import last_state_ids
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import replicated
+from kvorum.rolling import stored
 from kvorum.rolling.local import INTERRUPTIBLE
+from kvorum.rolling.record import State
 from kvorum.storage import Storages
 from kvorum.storage.problems import fragility
 from kvorum.store import Store
@@ -54,6 +56,8 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
         return [f"This test needs all nodes. Start {', '.join(offline)} first."]
     if message := node_versions(store).missing_feature_message(SELFTEST):
         return [message]
+    if (update := stored.read_usable(store)) and update.state is State.RUNNING:
+        return ["An update of the cluster is running, and may reboot another node. Wait for its end."]
     found = []
     others = survivors(node, (await present_shape(store))[0], ctx.service(Prospects).situation())
     if not others.quorate:

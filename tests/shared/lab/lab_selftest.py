@@ -16,6 +16,15 @@ pgrep -af '{_ID}'
 find /etc/pve /run /srv /var/lib/vz /var/lib/kvorum /var/lib/pve-cluster /mnt/shared -name '*{_ID}*'
 grep -rlw '{_ID}' /etc/pve/* --exclude=failures.jsonl --exclude=selftest-report.json
 """
+_HOLD = "/mnt/shared/firmware"
+_FIRMWARE = f"""[Unit]
+Before=corosync.service pve-cluster.service pve-ha-lrm.service
+[Service]
+Type=oneshot
+ExecStart=sh -c 'while test -e {_HOLD}; do sleep 0.2; done'
+[Install]
+WantedBy=multi-user.target
+"""
 
 
 class Rows(list[dict[str, Any]]):
@@ -58,6 +67,21 @@ class Site:
         assert "not tested" in done.stdout and bool(done.returncode) == ("FAILED" in done.stdout)
         return self.rows()
 
+    def drill(self) -> Rows:
+        """A lab node would be back before the takeover. So its boot waits, as a server's firmware does."""
+        self.cluster.run_ok(self.last, "tee", "/etc/systemd/system/firmware.service", _HOLD, input=_FIRMWARE)
+        self.shell("systemctl enable -q firmware")
+        self.wait_for_ha()
+        options = ("--drill", self.last, "--confirm", self.last)
+        with self.cluster.following(self.nodes[0], "pvecm", "selftest", *options) as command:
+            try:
+                command.until("Waiting for")
+            finally:
+                self.cluster.run_ok(self.nodes[0], "rm", _HOLD)
+            command.end()
+        print(command.text)
+        return self.rows()
+
     def pull_plug(self, before_cut: Callable[[], None] = lambda: None) -> Rows:
         self.wait_for_ha()
         options = ("--pull-plug", self.last, "--confirm", self.last)
@@ -82,7 +106,10 @@ class Site:
         while not is_up(self.cluster, self.last) and time.monotonic() < deadline:
             time.sleep(0.2)
         for node in self.nodes:
-            assert self.cluster.run(node, "sh", "-c", _TRACES).stdout == ""
+            # Replication closes its idle connections 20 s after a run.
+            while traces := self.cluster.run(node, "sh", "-c", _TRACES).stdout:
+                assert time.monotonic() < deadline, f"{node}: {traces}"
+                time.sleep(2)
         self.cluster.until(self.nodes[0], f"! pvenode problems | grep '{_ID}'", 90)
         report: Any = self.cluster.get(self.nodes[0], "/kvorum/cluster/selftest")
         return Rows(report["rows"])

@@ -106,7 +106,7 @@ def test_an_unconnected_bridge_is_named(site: Site) -> None:
 
 
 def test_a_drill_measures_the_margin_and_loses_nothing(site: Site) -> None:
-    rows = site.test("--drill", site.last, "--confirm", site.last)
+    rows = site.drill()
     assert (rows.faults(), rows.untested()) == (set(), {"flushes", "store-flushes"})
     assert [row["code"] for row in rows.of("fencing") + rows.of("failover")] == [
         "reset",

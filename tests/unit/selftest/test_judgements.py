@@ -86,6 +86,11 @@ def test_the_margin_counts_from_the_last_sign_of_life_on_the_network_or_the_disk
     assert (row.code, row.values.get("margin")) == (code, margin)
 
 
+def test_a_node_that_is_back_before_the_takeover_has_no_margin() -> None:
+    row = failure.fencing(PLACE, sightings(4, 5), 0.0, None, "softdog")
+    assert (row.result, row.values["seconds"]) == ("not-tested", "5.0")
+
+
 def test_a_pulled_network_cable_does_not_pass_as_a_power_cut() -> None:
     assert [failure.flushes(PLACE, sightings(4, wrote), 9, 0).code for wrote in (4, 8)] == ["kept", "no-cut"]
 

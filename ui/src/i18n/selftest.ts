@@ -135,7 +135,10 @@ const DE_DETAILS: Record<string, string> = {
   "needs-plug": "braucht einen Stromausfall-Test",
   "no-ha": "HA läuft nicht auf allen Knoten oder ist entschärft",
   "no-cut": "der Knoten lief nach dem Verstummen weiter, das war also kein Stromausfall",
-  "too-soon": "der Knoten war zurück, bevor HA die VM verschoben hat",
+  "too-soon":
+    "der Knoten war zurück, bevor HA die VM verschoben hat; ein längerer Stromausfall zeigt den Failover",
+  "only-reset":
+    "Reset nach {seconds} s ({watchdog}), aber ohne Übernahme ist der Sicherheitsabstand unbekannt",
   "no-takeover": "HA hat keine Test-VM verschoben",
   "not-back": "der Knoten ist nicht zurückgekommen",
 };
