@@ -13,6 +13,7 @@ from lab_cluster import roots_of
 from lab_tools.vm import Vm, image_of
 
 from kvorum.lab.plan import Plan
+from kvorum.selftest import guest
 
 pytestmark = pytest.mark.timeout(1200)
 VHOST_CONF = Path(__file__).parents[3] / "packaging/kvorum-vhost.conf"
@@ -141,3 +142,15 @@ def test_the_packages_limit_lets_a_virtio_card_work_with_many_dimms(machine: Vm)
     machine.run("tee", "/usr/lib/modprobe.d/kvorum-vhost.conf", input=VHOST_CONF.read_text())
     machine.shell("modprobe -r vhost_net; modprobe vhost_net")
     assert on_node(machine, main) == ["kvm", "grown"]
+
+
+def test_the_selftests_vm_counts_under_kvm(machine: Vm) -> None:
+    script = f"""{LOAD_KVM}
+        echo {guest.boot_sector().hex().upper()} | basenc -d --base16 >/run/ring
+        truncate -s {guest.DISK_BYTES} /run/ring
+        (until test $(od -An -tu4 -j 40960 -N4 /run/ring) != 0; do sleep 2; done; echo '{guest.DUMP}'
+        echo quit) |
+        qemu-system-x86_64 -accel kvm -m 32 -nodefaults -display none -monitor stdio \\
+            -drive file=/run/ring,format=raw,if=virtio | grep ': 0x'"""
+    count = guest.parse(machine.shell(script, timeout_s=900))
+    assert count is not None and count.flushed >= 8
