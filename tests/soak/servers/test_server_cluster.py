@@ -5,28 +5,17 @@ Its disk is either replicated, in sync between two thin pools, or in a volume gr
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from counting_guest import Report, dump_command, parse_dump, write_image
-from lab_servers import LIMIT_S, Server, add_thin_pools, form_cluster
+from lab_servers import Server, add_thin_pools, form_cluster
+from lab_servers_sync import assert_nothing_is_missing, cut_the_source, start_in_sync, writes_in_sync
 
 from kvorum.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(10800)
 
 TARGET = "iqn.2005-10.org.example:vms"
-DUMP = """
-import json, socket, sys
-with socket.socket(socket.AF_UNIX) as connection:
-    connection.connect("/run/qemu-server/101.mon")
-    dump = {"execute": "human-monitor-command", "arguments": {"command-line": sys.argv[1]}}
-    connection.sendall((json.dumps({"execute": "qmp_capabilities"}) + json.dumps(dump)).encode())
-    answers = (json.loads(line).get("return") for line in connection.makefile())
-    print(next(answer for answer in answers if isinstance(answer, str)))
-"""
 
 
 def fail_over(first: Server, second: Server) -> None:
@@ -122,53 +111,6 @@ def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(make_la
     fail_over_on_lvm(first, second)
 
 
-def counted(server: Server, wanted: Callable[[Report], bool] = lambda report: True) -> Report:
-    """Waits for a report of the counting guest. A Linux guest would take all of an emulated server's time."""
-    deadline = time.monotonic() + LIMIT_S
-    while not (
-        (report := parse_dump(server.run("python3", "-Sc", DUMP, dump_command(1)))) and wanted(report)
-    ):
-        assert time.monotonic() < deadline, report
-    assert not (report.errors or report.damaged)
-    return report
-
-
-def writes_in_sync(source: Server) -> Report:
-    """Waits until the guest has flushed writes that no restore point has, and returns its report."""
-    source.until("grep -q session /etc/pve/copies/101 && ! grep -q until /etc/pve/copies/101", timeout_s=300)
-    source.until("pvesr status --verbose | grep -q '101-0.*is in sync'")
-    joined = counted(source).flushed
-    return counted(source, lambda report: report.flushed > joined + 5)
-
-
-def assert_nothing_is_missing(server: Server, last: Report) -> None:
-    assert counted(server, lambda report: report.boot != last.boot).found[0] >= last.flushed > 0
-
-
-def start_in_sync(first: Server, second: Server) -> None:
-    write_image(first.lab.places.shared / "counting.raw", 1)
-    disk = "thin:0,import-from=/mnt/shared/counting.raw,cache=writethrough"
-    first.run("qm", "create", "101", "--memory", "32", "--kvm", "0", "--vga", "none", "--virtio0", disk)
-    first.run("pvesr", "create-local-job", "101-0", second.name, "--mode", "sync", "--schedule", "2099-1-1")
-    first.run("qm", "start", "101")
-
-
-def cut_the_source(source: Server, target: Server) -> None:
-    """HA starts the guest from the replica's present content."""
-    for node in (source, target):
-        node.run("systemctl", "enable", "-q", "--now", "pve-ha-lrm", "pve-ha-crm")
-    source.run("ha-manager", "add", "101")
-    source.until(f"ha-manager status | grep -q 'vm:101 ({source.name}, started)'")
-    source.until("grep -qx active /sys/class/watchdog/*/state")
-    for node in (source, target):
-        node.run("sync")  # the test's own files
-    last = writes_in_sync(source)
-    source.lab.cut(source.name)
-    target.until("test -S /run/qemu-server/101.mon", timeout_s=300)
-    assert_nothing_is_missing(target, last)
-    target.run("ha-manager", "remove", "101")
-
-
 def cut_both(source: Server, target: Server) -> None:
     """The target loses its caches too, and returns alone. So no run can mend the replica."""
     lab, last = source.lab, writes_in_sync(source)
@@ -188,7 +130,7 @@ def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cu
     first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
     form_cluster(first, second, qdevice)
     add_thin_pools(first, second)
-    start_in_sync(first, second)
+    start_in_sync(first, second, "thin")
     cut_the_source(first, second)
     lab.power(first.name)
     cut_both(second, first)

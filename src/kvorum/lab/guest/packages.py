@@ -58,21 +58,24 @@ class Apt:
                 versions.append(f"{words[1]}={words[2].lstrip('(')}")
         return sorted(versions)
 
-    def unpack(self, packages: Sequence[str], root: Path) -> None:
-        """Fetch packages, given as ``NAME=VERSION``, and unpack them into ``root``.
-
-        Raises ``FetchFailed``.
-        """
+    def fetch(self, packages: Sequence[str]) -> list[Path]:
+        """Fetch packages, given as ``NAME=VERSION``, and return their files. Raises ``FetchFailed``."""
         command = ["apt-get", "-qq", "--yes", "--download-only", "--no-install-recommends", "install"]
         self._run([*command, *packages], FETCH_TIMEOUT_S)
-        root.mkdir(parents=True, exist_ok=True)
-        archives = self._directory / "cache" / "archives"
+        archives, files = self._directory / "cache" / "archives", []
         for package in packages:
             name, _, version = package.partition("=")
             debs = sorted(archives.glob(f"{name}_{version.replace(':', '%3a')}_*.deb"))
             if not debs:
                 raise FetchFailed(f"{package} was not fetched: look at the space left in {archives}")
-            self._run(["dpkg-deb", "--extract", str(debs[0]), str(root)], UNPACK_TIMEOUT_S)
+            files.append(debs[0])
+        return files
+
+    def unpack(self, packages: Sequence[str], root: Path) -> None:
+        """Fetch packages, and unpack them into ``root``. Raises ``FetchFailed``."""
+        root.mkdir(parents=True, exist_ok=True)
+        for file in self.fetch(packages):
+            self._run(["dpkg-deb", "--extract", str(file), str(root)], UNPACK_TIMEOUT_S)
         _merge_usr(root)
 
     def _run(self, command: Sequence[str], timeout_s: float) -> str:

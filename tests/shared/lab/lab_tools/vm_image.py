@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir, cached_folder, fill
+from kvorum.lab.cache import cache_dir, cached_folder
 from kvorum.lab.guest import initramfs
 from kvorum.lab.guest.packages import Apt, run
 from kvorum.lab.rootfs import write_disk
@@ -78,12 +78,12 @@ def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False, full: 
     have different names. The roots from ``cached_root`` meet this condition.
 
     With ``zfs``, the image also has ZFS. The first build of ZFS's modules takes ten minutes of
-    processor time. With ``full``, the image has ``FULL_KERNEL``; that excludes ``zfs``.
+    processor time. With ``full`` or ``zfs``, the image has ``FULL_KERNEL``.
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
     """
     images = cache_dir() / "images"
-    packages = (FULL_KERNEL if full else KERNEL, *PACKAGES)
+    packages = (FULL_KERNEL if full or zfs else KERNEL, *PACKAGES)
     settings = json.dumps([packages, UNUSED, EARLY_MODULES, zfs]).encode()
     sources = (Path(__file__), INIT, Path(initramfs.__file__), *([Path(vm_zfs.__file__)] if zfs else []))
     key = hashlib.sha256(settings + b"".join(source.read_bytes() for source in sources)).hexdigest()[:16]
@@ -123,14 +123,8 @@ def _add_zfs(apt: Apt, root: Path, modules_tree: Path, log: Log) -> None:
         package for package in apt.closure(vm_zfs.PROGRAMS) if package.partition("=")[0] in vm_zfs.PROGRAMS
     ]
     apt.unpack(packages, root / OVERRIDES_DIR)
-    versions = hashlib.sha256("\n".join(vm_zfs.versions(apt)).encode()).hexdigest()[:16]
-    modules_dir = cache_dir() / "images" / f"vm-zfs-modules-{versions}"
-    if not modules_dir.is_dir():
-        log("building ZFS's kernel modules, which takes ten minutes of processor time")
-    fill("vm-zfs-modules", modules_dir, lambda folder: vm_zfs.make_modules(apt, folder))
-    (modules_tree / "extra").mkdir()
-    for name in vm_zfs.MODULES:
-        shutil.copyfile(modules_dir / f"{name}.ko", modules_tree / "extra" / f"{name}.ko")
+    log("adding ZFS's kernel modules; their first build takes ten minutes of processor time")
+    vm_zfs.add_modules(apt, modules_tree)
 
 
 def _index_modules(root: Path, version: str) -> None:

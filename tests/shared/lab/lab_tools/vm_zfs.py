@@ -1,16 +1,18 @@
-"""Builds ZFS's kernel modules for a ``vm.Vm`` from Debian's source package ``zfs-dkms``.
+"""Builds ZFS's kernel modules for a ``vm.Vm`` and test servers, from Debian's source package ``zfs-dkms``.
 
 Debian has no compiled modules of ZFS, and building them takes ten minutes of processor time.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import shutil
 import stat
 import tempfile
 from pathlib import Path
 
+from kvorum.lab.cache import cache_dir, fill
 from kvorum.lab.guest.packages import Apt, run
 
 COMPONENTS = "main contrib"
@@ -24,7 +26,7 @@ PROGRAMS = (
 udev creates the links in /dev/zvol. LVM and mdadm bring the rules that activate what they find on a zvol.
 """
 SOURCE = "zfs-dkms"
-HEADERS = "linux-headers-cloud-amd64"
+HEADERS = "linux-headers-amd64"
 MODULES = ("spl", "zfs")
 _TOOLS = (
     "bash", "coreutils", "dash", "diffutils", "findutils", "gcc", "grep", "gzip", "hostname", "make", "mawk",
@@ -35,23 +37,25 @@ _DEVICES = {"null": (1, 3), "zero": (1, 5), "urandom": (1, 9)}
 _BUILD_S = 3 * 3600.0
 _SCRIPT = """
 cd /usr/src/zfs-*/
-kernel=$(echo /usr/src/linux-headers-*-cloud-amd64)
+kernel=$(echo /usr/src/linux-headers-*-amd64)
 ./configure CC=gcc --disable-dependency-tracking --with-config=kernel \
-  --with-linux="${kernel%-cloud-amd64}-common" --with-linux-obj="$kernel"
+  --with-linux="${kernel%-amd64}-common" --with-linux-obj="$kernel"
 make --jobs="$(nproc)"
 """
 
 
-def versions(apt: Apt) -> list[str]:
-    """Returns ``NAME=VERSION`` for the ZFS source package and for the kernel's header packages.
+def cache_folder(apt: Apt) -> Path:
+    """Returns the folder for the build from today's versions of ZFS and of the kernel's headers."""
+    packages = apt.closure([SOURCE, HEADERS])
+    versions = "\n".join(package for package in packages if package.startswith((SOURCE, "linux-headers-")))
+    return cache_dir() / "images" / f"vm-zfs-modules-{hashlib.sha256(versions.encode()).hexdigest()[:16]}"
 
-    Together, these versions identify a build of the modules.
-    """
-    return [
-        package
-        for package in apt.closure([SOURCE, HEADERS])
-        if package.startswith((SOURCE, "linux-headers-"))
-    ]
+
+def add_modules(apt: Apt, modules_tree: Path) -> None:
+    """Copy the modules into a kernel's folder of modules. The caller must have the cache's exclusive lock."""
+    built = cache_folder(apt)
+    fill("vm-zfs-modules", built, lambda folder: make_modules(apt, folder))
+    shutil.copytree(built, modules_tree / "extra")
 
 
 def make_modules(apt: Apt, folder: Path) -> None:
