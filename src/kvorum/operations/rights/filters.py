@@ -1,9 +1,9 @@
-"""Keeps a guest's firewall in force when a user without ``VM.Config.Network`` brings back older settings."""
+"""Keeps a guest's firewall and limits when a user without ``VM.Config.Network`` brings back old settings."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kvorum.core import property_string
 from kvorum.guests import firewall
@@ -12,6 +12,14 @@ from kvorum.guests.config.model import sort_key
 from kvorum.interface import Context
 
 _PRIVILEGE = "VM.Config.Network"
+_LIMITS, _ADDRESSES = ("link_down", "rate"), ("gw", "gw6", "ip", "ip6")
+_ALLOTTED = {
+    "VM.Config.CPU": ("affinity", "cores", "cpu", "cpulimit", "cpuunits", "sockets", "vcpus"),
+    "VM.Config.Memory": ("balloon", "memory", "shares", "swap"),
+    "VM.Config.Options": ("onboot", "startup"),
+    _PRIVILEGE: ("hostname", "nameserver", "net", "searchdomain"),
+}
+"""A restore warns if it changes one of these settings for a caller without the privilege."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +37,34 @@ def restored_filter(
     ctx: Context, new: Mapping[str, str], rules: str, config: GuestConfig | None
 ) -> RestoredFilter:
     """Returns what the caller may restore, of a backup with the settings ``new`` and these ``rules``."""
-    if config is None or ctx.allowed(f"/vms/{config.vmid}", _PRIVILEGE):
+    if config is None:
         return RestoredFilter(rules)
-    cards = {key: _filtered(new[key]) for key in _escaping(new, config)}
+    kept = _kept(ctx, new, rules, config)
+    after = {**new, **kept.cards}
+    undone = [
+        key
+        for privilege, families in _ALLOTTED.items()
+        if not ctx.allowed(f"/vms/{config.vmid}", privilege)
+        for key in sorted({*after, *config.settings})
+        if sort_key(key)[0] in families and {*after.get(key, "").split(",")} != {*config.text(key).split(",")}
+    ]
+    warning = f"the restore changes {', '.join(undone)}, which you can't set; tell your administrator"
+    return replace(kept, warnings=(*kept.warnings, warning)) if undone else kept
+
+
+def _kept(ctx: Context, new: Mapping[str, str], rules: str, config: GuestConfig) -> RestoredFilter:
+    if ctx.allowed(f"/vms/{config.vmid}", _PRIVILEGE):
+        return RestoredFilter(rules)
+    cards = {key: _with_options(new[key], {"firewall": "1"}) for key in _escaping(new, config)}
     kept = [f"firewall=1 on {key}" for key in cards]
+    present = {**config.settings, **config.pending.changes}
+    for key, is_filtered in _cards(present).items():
+        now, then = (dict(property_string.parts(each.get(key, present[key]))) for each in (present, new))
+        # The IP filter trusts the addresses of a container's card.
+        names = (*(name for name in _LIMITS if name in now), *(_ADDRESSES if is_filtered else ()))
+        if options := {name: now.get(name, "") for name in names if now.get(name) != then.get(name)}:
+            cards[key] = _with_options(cards.get(key, new[key]), options)
+            kept.append(f"the present {', '.join(options)} of {key}")
     kept += ["its present firewall rules"] if rules != firewall.read(ctx.store, config.vmid) else []
     warnings = (f"{config.label} keeps {each}, because a change needs {_PRIVILEGE}" for each in kept)
     return RestoredFilter(None, cards, tuple(warnings))
@@ -41,7 +73,7 @@ def restored_filter(
 def rolled_back_filter(ctx: Context, new: Mapping[str, str], config: GuestConfig) -> RestoredFilter:
     """Like ``restored_filter``, for a snapshot's settings. A rollback never changes the rules."""
     rules = firewall.read(ctx.store, config.vmid)
-    return restored_filter(ctx, new, rules, config) if rules else RestoredFilter(None)
+    return _kept(ctx, new, rules, config) if rules else RestoredFilter(None)
 
 
 def _escaping(new: Mapping[str, str], config: GuestConfig) -> list[str]:
@@ -63,8 +95,11 @@ def _cards(settings: Mapping[str, str]) -> dict[str, bool]:
     }
 
 
-def _filtered(card: str) -> str:
+def _with_options(card: str, options: Mapping[str, str]) -> str:
+    """An empty value removes its option."""
     parts = (
-        f"{name}={text}" if name else text for name, text in property_string.parts(card) if name != "firewall"
+        f"{name}={text}" if name else text
+        for name, text in property_string.parts(card)
+        if name not in options
     )
-    return ",".join((*parts, "firewall=1"))
+    return ",".join((*parts, *(f"{name}={text}" for name, text in options.items() if text)))
