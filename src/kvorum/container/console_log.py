@@ -22,6 +22,7 @@ from kvorum.storage import identities
 from kvorum.store import Store
 
 FILE_BYTES = 256 << 10
+_MARK = b"-- new start --\n"
 _UNFINISHED = re.compile(rb"\x1b(?:\[[ -?]{0,64})?\Z")
 _SEQUENCE = re.compile(r"\x1b(?:\[[ -?]*+[@-~]|\][^\x07\x1b\n]*+|[ -/]*+[0-~])")
 _CONTROLS = dict.fromkeys({*range(0x20), *range(0x7F, 0xA0)} - {ord("\t"), ord("\n")})
@@ -55,6 +56,15 @@ class ConsoleLogs:
             exists = self._store.read(GuestType.CONTAINER.config_path(self._store.node, vmid)) is not None
             if not exists or file.stem != self.path(vmid).name:
                 file.unlink(missing_ok=True)
+
+
+def mark_start(path: Path) -> None:
+    """Separate the next run from the output of earlier ones, if there is any. This blocks briefly."""
+    with contextlib.suppress(OSError), path.open("r+b") as file:
+        size_bytes = file.seek(-1, os.SEEK_END) + 1
+        mark = _MARK if file.read(1) == b"\n" else b"\n" + _MARK
+        if size_bytes + len(mark) <= FILE_BYTES:
+            file.write(mark)
 
 
 def read(path: Path, cursor: str = "", lines: int | None = None) -> Output:

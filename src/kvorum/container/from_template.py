@@ -7,10 +7,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import msgspec
+
 from kvorum.container import image_roots, inside
 from kvorum.container.templates import image_record, oci
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
+from kvorum.core.plain_text import visible
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface import Context, TaskLog
 from kvorum.storage import Storages, names
@@ -26,6 +29,7 @@ class FromTemplate:
     password: str = field(default="", repr=False)
     ssh_keys: str = ""
     ignore_errors: bool = False
+    is_update: bool = False
 
     async def fill(self, tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         """Unpack the template and set the container up. Returns the settings that its files tell."""
@@ -54,12 +58,15 @@ class FromTemplate:
         settings, warnings = oci.settings_of(
             image, config, files.text("/etc/passwd"), files.text("/etc/group")
         )
+        if image.misfit:
+            log.warn(f"The image {image.misfit}. Its program needs an emulator.")
         for warning in warnings:
             log.warn(warning)
         record = image_record.of_image(image, files.text("/etc/passwd"), files.text("/etc/group"))
-        await image_roots.write_record(tree, record)
+        await image_roots.write_record(tree, msgspec.structs.replace(record, name=visible(self.archive.name)))
         mounted = tuple(f"{mount.path}/" for mount in config.mounts.values())
-        if bare := [path for path in record.volumes if not f"{path}/".startswith(mounted)]:
+        bare = [path for path in record.volumes if not f"{path}/".startswith(mounted)]
+        if bare and not self.is_update:
             log.line(
                 f"The image's data in {', '.join(bare)[:400]} has no mount point. An update gives it one."
             )

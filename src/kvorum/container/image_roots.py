@@ -47,3 +47,15 @@ async def data_folders(root: Tree, config: ContainerConfig, declared: Iterable[s
             "data to a mount point first"
         )
     return folders
+
+
+async def fingerprints(root: Tree, config: ContainerConfig, declared: Iterable[str]) -> dict[str, str]:
+    """Returns a fingerprint for each mount point and ``declared`` folder that has files on a root volume.
+
+    Raises ``GuestError``.
+    """
+    folders = [*declared, *(mount.path for mount in config.mounts.values())]
+    async with session.opened(root, extension=_EXTENSION) as jail:
+        return dict(
+            await jail.ask("fingerprints", folders, "the container's data can't be read", deadline_s=None)
+        )

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from kvorum.container import inside
+from kvorum.container import console_log, inside
 from kvorum.container.inside import standard
 from kvorum.container.lxc import cards, compiler, groups, host, limits, staging
 from kvorum.container.lxc import log as lxc_log
@@ -179,6 +179,7 @@ class RunningContainer(Running):
             files.write(files.hook, compiled.hook)
             if files.console_log:
                 files.console_log.parent.mkdir(0o700, exist_ok=True)
+                console_log.mark_start(files.console_log)
             # An application may look up a name at once. An init system waits for its network by itself.
             waits = not compiler.boots_a_system(config) and any(map(cards.needs_lease, config.cards.values()))
             async with staging.staged(files.stage, config, self._mounted) as notes:

@@ -20,7 +20,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.start_order import TENANTS_DOWN_S, Group, backwards, groups, shutdown_s
+from kvorum.lifecycle.start_order import TENANTS_DOWN_S, Group, backwards, groups, shutdown_s, why_shortened
 
 WORKERS = 4
 """The default number of guests that are started or shut down at the same time."""
@@ -50,8 +50,10 @@ async def start_in_order(
             log.line(f"Starting {manager.label(vmid)}")
         await power.start(manager, vmid, who, log, origin)
 
-    steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
-    await walk_groups(steps, workers, start, log, manager.label)
+    startups = {vmid: _startup(manager, vmid) for vmid in vmids}
+    if reason := why_shortened(startups):
+        log.line(reason)
+    await walk_groups(groups(startups), workers, start, log, manager.label)
 
 
 async def shut_down_in_order(

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvorum.guests.config.values import FOREIGN_DELAY_S, Startup
 
@@ -54,6 +54,14 @@ def groups(startups: Mapping[int, Startup]) -> list[Group]:
             alone[tenants] = max(alone.get(tenants, 0), bound[tenants] + up_s)
     times = [*sorted(starts), (max(ends.values(), default=0), 0)]
     return [Group(tuple(starts[this]), later[0] - this[0]) for this, later in itertools.pairwise(times)]
+
+
+def why_shortened(startups: Mapping[int, Startup]) -> str:
+    """Returns a sentence if a guest starts before the ``up`` of an earlier one is over, or ""."""
+    unbounded = groups({vmid: replace(each, tenants=frozenset()) for vmid, each in startups.items()})
+    if groups(startups)[:-1] == unbounded[:-1]:
+        return ""
+    return f"the 'up' of guests that a tenant may change delays other guests by at most {FOREIGN_DELAY_S} s"
 
 
 def backwards(startups: Mapping[int, Startup]) -> Sequence[Group]:

@@ -158,6 +158,6 @@ def test_the_log_has_a_failed_program_s_last_words_and_nothing_else_has(
         app.pct("set", "--set-env", "WORD=hello")
         app.pct("start")
         cluster.until(NODE, f"pct logs {app.vmid} --lines 1 | grep -q hello", 60)
-        assert app.pct("logs", "--lines", "2") == "set WORD42\nhello\n"
+        assert app.pct("logs", "--lines", "3") == "set WORD42\n-- new start --\nhello\n"
         assert app.sh("id -u; echo $WORD $PATH") == "0\nhello /bin:/opt"
     cluster.until_gone(NODE, f"/run/kvorum-logs/{app.vmid}-*")

@@ -14,7 +14,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.values import Startup
 from kvorum.guests.gate import Operation, Participant
 from kvorum.interface import Caller, Identity, NoAudit, Router, Work
-from kvorum.lifecycle.start_order import Group, backwards, groups
+from kvorum.lifecycle.start_order import Group, backwards, groups, why_shortened
 
 pytestmark = needs_qemu
 SMALL = "memory: 32\nvga: none\n"
@@ -143,3 +143,9 @@ async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bu
     await store.write("nodes/n1/qemu-server/100.conf", f"{SMALL}lock: suspended\n")
     with pytest.raises(KvorumError, match="HA refuses to start vm:100"):
         await bulk.call("qemu/100/status/resume")
+
+
+def test_a_shortened_delay_is_explained() -> None:
+    for tenants, up_s, is_shortened in (({"a"}, 9999, True), ({"a"}, 60, False), ((), 9999, False)):
+        first = Startup(order=1, up_s=up_s, down_s=None, tenants=frozenset(tenants))
+        assert bool(why_shortened({100: first, 101: Startup(2, None, None)})) == is_shortened

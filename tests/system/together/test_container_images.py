@@ -5,19 +5,29 @@ from __future__ import annotations
 import asyncio
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import Task, ThreeNodes, until
 
+from kvorum.container.templates import oci
 from kvorum.core.errors import KvorumError
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import Registry
+from kvorum.guests.status.crashes import Crash
+from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.operations.container import image_change
 from kvorum.operations.container.image_change import ImageChange, previous_keys
 
 # ruff: noqa: F811
 
 pytestmark = needs_mounts
+
+
+@pytest.fixture(autouse=True)
+def no_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_change, "WATCH_S", 0)
 
 
 def config(cluster: ThreeNodes) -> ContainerConfig:
@@ -125,3 +135,42 @@ async def test_snapshots_replication_and_ha_go_on_with_the_new_root(cluster: Thr
     await pct(cluster, "snapshot/before/rollback", start=1)
     await until(lambda: cluster.runs_on(200))
     assert release(cluster) == 1
+
+
+async def test_pruning_spares_hidden_data_and_the_last_image_that_works(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def crash(*arguments: object) -> Crash:
+        await until(lambda: watch.called)
+        return Crash.of("crashed", 3)
+
+    await create(cluster, ostemplate=image(cluster, 1), mp0="local:0.03125,mp=/var/data", start=1)
+    path(cluster, "var/data/db").write_text("below the mount point")
+    log = (await update(cluster, 2)).log
+    assert "hides files in '/var/data'" in log and "in place of 'app_1.tar'" in log
+    assert "An update gives" not in log
+    assert "only copy of its files in '/var/data'" in (await update(cluster, 3, prune=1)).log
+    with pytest.raises(KvorumError, match="is not its previous root volume"):
+        await pct(cluster, "revert-image", volume="unused0")
+    monkeypatch.setattr(image_change, "WATCH_S", 600)
+    monkeypatch.setattr(ContainerRunner, "until_ended", crash)
+    monkeypatch.setattr(image_change, "until", watch := AsyncMock(wraps=image_change.until))
+    with pytest.raises(KvorumError, match=r"revert-image.*status 3"):
+        await update(cluster, 4)
+    log = (await update(cluster, 5, prune=1)).log
+    assert "the last image that works" in log and "CT 200 is stopped" in log
+    assert len(cluster["n1"].images()) == 6
+    monkeypatch.setattr(oci, "node_architecture", lambda: "arm64")
+    await cluster.call("PUT", "/nodes/n1/lxc/200/config", {"arch": "arm64"})
+    with pytest.raises(KvorumError, match="is for 'amd64', but this node is arm64"):
+        await update(cluster, 6)
+
+
+async def test_pruning_takes_copied_data_but_no_volume_of_a_snapshot(cluster: ThreeNodes) -> None:
+    await cluster.call("PUT", "/storage/local", {"format": "qcow2"})
+    await create(cluster, ostemplate=image(cluster, 1), start=1)
+    path(cluster, "var/data/row").write_text("1")
+    await update(cluster, 2)
+    await pct(cluster, "snapshot", snapname="second")
+    assert (await update(cluster, 3, prune=1)).status == "OK" and len(cluster["n1"].images()) == 3
+    assert "a snapshot needs it" in (await update(cluster, 4, prune=1)).log

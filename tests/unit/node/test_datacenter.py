@@ -189,3 +189,8 @@ async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:
     assert "cret" not in report and "http_proxy: http://proxy:3128\nemail_from: a@b\n" in report
     assert (await datacenter.read_options(auditor, NoParameters()))["http_proxy"] == "http://proxy:3128"
     assert "se@cret" in str(await datacenter.read_options(admin, NoParameters()))
+
+
+def test_a_refusal_leaves_the_option_s_name_to_the_answer() -> None:
+    with pytest.raises(ValueError, match="error, '1' is not one of"):
+        Options.model_validate({"api-quirks": "1"})

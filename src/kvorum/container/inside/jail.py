@@ -9,7 +9,8 @@ Our own code runs with the volumes as its root directory. The host's tar runs wi
 working directory, and also sees the host's programs, read-only.
 
 Linux shows the attributes ``trusted.*`` only to the node's root with CAP_SYS_ADMIN. So the tar that backs up
-or restores a privileged container has that user and capability, like the container itself.
+or restores a privileged container has that user and capability, like the container itself. A restore gets
+them only for a caller with Sys.Modify on /, and a template never.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import hashlib
 import os
 import shutil
 import tarfile
@@ -119,4 +120,23 @@ def _filled(request: dict[str, list[str]]) -> list[str]:
     ]
 
 
-REQUESTS = {"filled": _filled, "layer": _unpack_layer, "folders": _make_folders}
+def _fingerprints(folders: list[str]) -> dict[str, str]:
+    """Returns a hash of the files' names, sizes and times, by the real path of each folder that has files."""
+    sums: dict[str, int] = {}
+    for path in {*map(os.path.realpath, folders)} - {"/", "/run", "/tmp"}:  # noqa: S108
+        for folder, _, files in os.walk(path):
+            for name in files:
+                found = os.lstat(os.path.join(folder, name))
+                facts = ascii((folder, name, found.st_size, found.st_mtime_ns)).encode()
+                sums[path] = sums.get(path, 0) ^ int.from_bytes(
+                    hashlib.blake2b(facts, digest_size=8).digest()
+                )
+    return {path: f"{number:x}" for path, number in sums.items()}
+
+
+REQUESTS = {
+    "fingerprints": _fingerprints,
+    "filled": _filled,
+    "layer": _unpack_layer,
+    "folders": _make_folders,
+}

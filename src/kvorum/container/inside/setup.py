@@ -129,6 +129,12 @@ def plan_start(files: Files, config: ContainerConfig, node: Resolver, zone: syst
             for key, each in interfaces.items()
         ]
         network.plan_network(plan, inner, resolver, config.name.partition(".")[0], is_nixos=is_nixos)
+    elif "entrypoint" in config.settings:
+        for key, card in config.cards.items():
+            if interfaces[key].families and not card.host_managed:
+                plan.warnings.append(
+                    f"{key}: the node does not set its address. Add host-managed=1 to the card."
+                )
     return plan
 
 

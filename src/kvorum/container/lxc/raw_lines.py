@@ -11,7 +11,7 @@ import re
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestConfigError
 from kvorum.guests.config.document import RawLine
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container_config import ContainerConfig, program_lines
 
 _KNOWN = re.compile(
     r"""lxc\.(?:
@@ -65,7 +65,10 @@ def in_last_snapshot(config: ContainerConfig) -> str:
     It is no warning, because the lines may also have been removed on purpose since the snapshot.
     """
     last, in_effect = config.document.parts[-1], {(line.key, line.value) for line in config.raw}
-    idle = [line for line in last.raw_lines if (line.key, line.value) not in in_effect]
+    lines = list(last.raw_lines)
+    if "entrypoint" in config.settings:  # another image, or a change of a variable, replaces the program's
+        lines = program_lines.split(lines, privileged=False)[1]
+    idle = [line for line in lines if (line.key, line.value) not in in_effect]
     if not idle:
         return ""
     return (

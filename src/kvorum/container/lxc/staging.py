@@ -141,7 +141,8 @@ class _Stage:
                     first_mount.remember_owner(self._folder / mount.key, covered, root)
             if first_mount.settle(self._folder / mount.key, covered, root):
                 self.notes.append(
-                    f"{mount.key}: the new volume is empty, and hides the files in {mount.path}"
+                    f"WARN: {mount.key}: the new volume is empty, and hides the files in {mount.path}; to "
+                    f"use them, give {mount.key} another path, copy them there, and set its path back"
                 )
 
     def _mount(self, mount: Mount, volume: Volume | None) -> None:

@@ -13,6 +13,7 @@ import msgspec
 from kvorum.container.templates import oci
 from kvorum.core import lenient
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.plain_text import visible
 from kvorum.guests.container_config import ContainerConfig, RawLine, environment
 from kvorum.guests.container_config.program_lines import KEYS
 
@@ -30,6 +31,17 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The result of ``values_of`` for a container without settings of its own."""
     volumes: tuple[str, ...] = ()
     """The folders in which the image's program keeps its data."""
+    name: str = ""
+    """The name of the image's file."""
+    expendable: tuple[str, ...] = ()
+    """The fingerprints of folders on this and earlier root volumes that are an image's, or were copied."""
+
+    @property
+    def label(self) -> str:
+        """Names the image in a message."""
+        if not self.digest:
+            return "an unknown image"
+        return visible(f"'{self.name[:255] or 'image'}' ({self.digest.removeprefix('sha256:')[:12]})")
 
     def render(self) -> str:
         """Returns the file's text, with one character for each byte."""

@@ -72,6 +72,18 @@ class Image:
     digest: str = ""
     """The digest of the configuration, which identifies the image."""
 
+    @property
+    def arch(self) -> str:
+        """The value for the setting ``arch``."""
+        return _ARCHITECTURES.get(self.architecture, self.architecture)
+
+    @property
+    def misfit(self) -> str:
+        """Says that this node's processors can't run the image, or is empty."""
+        own = node_architecture()
+        fits = self.arch in ("", own, {"amd64": "i386", "arm64": "armhf"}.get(own))
+        return "" if fits else f"is for {self.architecture[:40]!r}, but this node is {own}"
+
 
 def read_image(archive: Path) -> Image | None:
     """Returns the image in an archive, or ``None`` for any other template. Blocks. Raises ``GuestError``."""
@@ -173,7 +185,7 @@ def settings_of(
             variables[name] = value
         else:
             warnings.append(f"The image's variable {name[:80]!r} can't be set in 'env'.")
-    defaults = {"cmode": "console", "arch": _ARCHITECTURES.get(image.architecture, image.architecture)}
+    defaults = {"cmode": "console", "arch": image.arch}
     if "entrypoint" not in config.settings:
         defaults["entrypoint"] = _entrypoint(process)
     settings = {key: value for key, value in defaults.items() if key not in config.settings and value}

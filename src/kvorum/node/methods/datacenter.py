@@ -37,7 +37,10 @@ class _Checked:
 
     def __get_pydantic_core_schema__(self, source: object, handler: GetCoreSchemaHandler) -> CoreSchema:
         def check(text: str) -> str:
-            return datacenter.check(self.key, text)
+            try:
+                return datacenter.check(self.key, text)
+            except ValueError as error:  # the answer names the key itself
+                raise ValueError(str(error).removeprefix(f"{self.key}: ")) from None
 
         return core_schema.no_info_after_validator_function(check, handler(source))
 

@@ -9,10 +9,11 @@ configuration. A failure, a cancellation or a crash before that write leaves eve
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.container import inside
+from kvorum.container.lxc.compiler import boots_a_system
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
@@ -82,6 +83,20 @@ def with_macs(
     for key in (key for key in settings if sort_key(key)[0] == "net"):
         card, before = Card.parse(settings[key]), (present or {}).get(key)
         result[key] = str(card.with_mac(card.mac or (before.mac if before else "") or random_mac(prefix)))
+    return result
+
+
+def with_host_managed(settings: Mapping[str, str], config: ContainerConfig) -> dict[str, str]:
+    """Returns the settings with ``host-managed`` on the cards of an OCI container that don't mention it.
+
+    A changed card keeps its value, and a new one follows the other cards.
+    """
+    result, cards = dict(settings), config.cards
+    usual = any(card.host_managed for card in cards.values()) if cards else not boots_a_system(config)
+    for key in (key for key in settings if sort_key(key)[0] == "net" and "entrypoint" in config.settings):
+        card = Card.parse(settings[key])
+        if "host-managed" not in card.inside and (cards[key].host_managed if key in cards else usual):
+            result[key] = str(replace(card, inside={**card.inside, "host-managed": "1"}))
     return result
 
 

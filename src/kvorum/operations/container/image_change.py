@@ -13,6 +13,8 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, replace
 from decimal import Decimal
 
+import msgspec
+
 from kvorum.container import image_roots, inside
 from kvorum.container.from_template import FromTemplate, find_template
 from kvorum.container.templates import image_record, oci
@@ -21,9 +23,11 @@ from kvorum.container.volumes import ContainerVolumes, Mounted
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, check_protection, volumes_at
 from kvorum.guests.config.drives import PREVIOUS, free_key, is_disk_key, owned
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, ContainerConfig, Mount, program_lines
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
@@ -36,6 +40,10 @@ from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+
+WATCH_S = 3.0
+"""How long the task watches whether the other image's program keeps running."""
+_MAX_FINGERPRINTS = 512
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,11 +84,13 @@ class ImageChange:
 
     async def update(self, name: str) -> Work:
         """Returns the task that unpacks the template ``name`` into a new root volume."""
-        self._check(None)
+        config = self._check(None)
         archive, size_bytes = await find_template(self._ctx, name)
         if (image := await asyncio.to_thread(oci.read_image, archive)) is None:
             raise ParameterError({"ostemplate": f"'{name}' is not an OCI image; get one with 'pveam pull'"})
-        newer = _Newer(FromTemplate(archive), image.digest, size_bytes)
+        if image.misfit and image.arch != config.arch:  # or else the node has an emulator
+            raise ParameterError({"ostemplate": f"'{name}' {image.misfit}; get it with 'pveam pull'"})
+        newer = _Newer(FromTemplate(archive, is_update=True), image.digest, size_bytes)
         return Work("vzupdateimage", str(self._vmid), lambda log: self._run(newer, log))
 
     def revert(self, key: str) -> Work:
@@ -120,6 +130,11 @@ class ImageChange:
             reason = "a change of its mount points is pending; restart it first"
         elif back and back[0] not in volumes_at(config, config.unused.keys()):
             reason = f"'{back[0]}' is no longer among its unused volumes"
+        elif back and runs and back[0] not in volumes_at(config, previous_keys(config)):
+            reason = (
+                f"'{back[0]}' is not its previous root volume; if that is an earlier one, shut the container "
+                "down first"
+            )
         else:
             return config
         raise GuestError(f"{config.label} can't get another image, because {reason}")
@@ -148,10 +163,44 @@ class ImageChange:
                 async with contextlib.nullcontext() if runs else self._pinned(config):
                     old, new, folders = await self._prepare(config, root, target, log)
                     drives = {ROOT: str(root), **await self._move_data(config, folders, record, log)}
+                    prune = bool(pruned) and await self._may_prune(config, old, runs, log)
                 made = {*record.note.volumes} - {*map(str, pruned)}
-                await self._commit(config, old, new, drives, made, log)
-        if runs and await manager.gate.started_by_others([vmid]):
+                await self._commit(config, old, new, drives, made, prune, log)
+        if not runs:
+            log.line(f"{config.label} is stopped; 'pct start {vmid}' starts it")
+            return
+        if await manager.gate.started_by_others([vmid]):
             await self._wait_for_ha(outcome, log)
+        await self._watch(outcome, log)
+
+    async def _watch(self, outcome: str, log: TaskLog) -> None:
+        manager, vmid = self._manager, self._vmid
+        with contextlib.suppress(TimeoutError):
+            await until(lambda: manager.running(vmid) is None, on=[manager.changes], within_s=WATCH_S)
+        hint = f"'pct logs {vmid}' shows its output"
+        if crashed := manager.crashes.current(vmid):
+            raise GuestError(f"CT {vmid} {outcome}, but {crashed.crash.reason}; {hint}")
+        if manager.running(vmid) is None and manager.registry.owner(vmid) == manager.store.node:
+            log.warn(f"CT {vmid} {outcome}, but has ended at once; {hint}")
+
+    async def _may_prune(self, config: ContainerConfig, present: Record, ran: bool, log: TaskLog) -> bool:
+        """Returns false, with a warning, if the previous root volume may still be needed."""
+        spare, keys = free_key("mp", config.settings), previous_keys(config)
+        for key in sorted(keys):
+            file = config.unused[key].file
+            if not ran:
+                reason = f"{config.label} did not run, so that may be the last image that works"
+            elif config.unused[key].volume in own_volumes(config.edit({}, keys)):
+                reason = "a snapshot needs it"
+            else:
+                async with self._mounted(config, {spare: f"{file},mp=/previous"}, log) as trees:
+                    found = await image_roots.fingerprints(trees[spare], config, present.volumes)
+                if not (folders := _only_copies(found, present)):
+                    continue
+                reason = f"it has the only copy of its files in {folders}"
+            log.warn(f"{key}: '{file}' is not pruned, because {reason}")
+            return False
+        return True
 
     async def _wait_for_ha(self, outcome: str, log: TaskLog) -> None:
         start = Operation(Kind.START, self._vmid, Origin.USER, who=self._operation.who, ends_reboot=True)
@@ -207,7 +256,24 @@ class ImageChange:
             if old is None or not old.digest:
                 old = image_record.assumed(_upcoming(config), new)
                 await image_roots.write_record(trees[ROOT], old)  # for the way back
-            return old, new, await image_roots.data_folders(trees[ROOT], config, (*old.volumes, *new.volumes))
+            declared = (*old.volumes, *new.volumes)
+            folders = await image_roots.data_folders(trees[ROOT], config, declared)
+            found = await image_roots.fingerprints(trees[ROOT], config, declared)
+            copied = tuple(f"{folder}/" for folder in folders)
+            known = [value for path, value in found.items() if f"{path}/".startswith(copied)]
+            if isinstance(target, _Newer):
+                known += (await image_roots.fingerprints(trees[spare], config, declared)).values()
+            # The next root's record counts only after the commit, and so only if the copies exist.
+            expendable = tuple(dict.fromkeys((*known, *old.expendable)))[:_MAX_FINGERPRINTS]
+            new = msgspec.structs.replace(new, expendable=expendable)
+            with contextlib.suppress(GuestError):  # the volume is full; a later update then prunes less
+                await image_roots.write_record(trees[spare], new)
+        if hidden := _only_copies(found, new):
+            log.warn(
+                f"A mount point hides files in {hidden}. They stay behind on '{config.disks[ROOT].file}'; "
+                "attach that volume as a mount point to copy them."
+            )
+        return old, new, folders
 
     async def _move_data(
         self, config: ContainerConfig, folders: list[str], record: VolumeOperation, log: TaskLog
@@ -238,9 +304,9 @@ class ImageChange:
 
     async def _commit(
         self, config: ContainerConfig, old: Record, new: Record, drives: Mapping[str, str], made: set[str],
-        log: TaskLog,
+        prune: bool, log: TaskLog,
     ) -> None:  # fmt: skip
-        registry, vmid, prune = self._manager.registry, self._vmid, self._operation.destroys
+        registry, vmid = self._manager.registry, self._vmid
         before = registry.container_config(vmid)  # a lock has come and gone
         if (before.settings, before.pending) != (config.settings, config.pending):
             raise Conflict(f"another user changed the configuration of {config.label} meanwhile; try again")
@@ -251,6 +317,7 @@ class ImageChange:
         after = after.edit({key: allowed[key] for key in allowed.keys() & after.settings.keys()})
         after = with_root(after, drives, prune=prune)
         await registry.replace(before, after, who=self._operation.who, rewritten=made)
+        log.line(f"{config.label} has {new.label} in place of {old.label}")
         for key, value in image_record.overridden(after, new).items():
             if old.digest:
                 log.line(f"{key[:80]}: the container keeps its own value")
@@ -265,6 +332,12 @@ class ImageChange:
             log.line(f"{key}: the old root volume stays; 'pct revert-image {vmid}' goes back to it")
         for key in sorted(previous_keys(before) & after.unused.keys() - previous_keys(after)):
             log.line(f"{key}: an earlier root volume stays too; 'pct set {vmid} --delete {key}' destroys it")
+
+
+def _only_copies(fingerprints: Mapping[str, str], record: Record) -> str:
+    """Names the folders whose files are not known to exist elsewhere, or returns ""."""
+    paths = sorted(path for path, value in fingerprints.items() if value not in record.expendable)
+    return ", ".join(map(repr, paths))[:400]
 
 
 def _upcoming(config: ContainerConfig) -> ContainerConfig:

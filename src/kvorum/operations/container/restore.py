@@ -17,7 +17,7 @@ from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.operations.cluster_options import mac_prefix
-from kvorum.operations.container.creation import Creation, Plan, with_macs
+from kvorum.operations.container.creation import Creation, Plan, with_host_managed, with_macs
 from kvorum.operations.container.restore_plan import plan_of
 from kvorum.operations.rate import RateLimiter, rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
@@ -105,6 +105,8 @@ async def work(
         plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__
     )
     config, warnings = restored.config, list(restored.warnings)
+    given = {key: config.settings[key] for key in config.cards if key in changes}
+    config = config.edit(with_host_managed(given, config.edit({}, frozenset(given))))
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
         warnings += [
             f"{key}: the container keeps this setting, because only root can remove it" for key in kept
@@ -124,7 +126,8 @@ async def work(
             log.warn(warning)
         await note_same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}, log)
         without, pace = (backups.FOLDER, *restored.untouched.values()), RateLimiter(rate * 1024).wait
-        tree = replace(tree, is_privileged=not config.id_map)
+        # Only who may create a privileged container hands an archive to a tar that is the node's root.
+        tree = replace(tree, is_privileged=not config.id_map and ctx.allowed("/", "Sys.Modify"))
         await backup.unpack(tree, log, inside.Selection(".", without, ignore_errors, pace if rate else None))
         if password or ssh_keys:
             await inside.personalise(

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from memory_store import MemoryStore
 
-from kvorum.container.console_log import ConsoleLogs, read
+from kvorum.container.console_log import ConsoleLogs, mark_start, read
 
 WRITTEN = "\x1b[1;31mgrün\x1b[0m €\r\n\x07a\tb\r\nlogin: ".encode()
 
@@ -57,3 +57,11 @@ async def test_a_log_goes_with_its_container_and_is_no_later_guest_s(tmp_path: P
     assert read(logs.path(101))["text"] == ""
     await logs.prune()
     assert list(tmp_path.iterdir()) == [logs.path(100).with_suffix(".1")]
+
+
+def test_a_line_separates_the_runs(tmp_path: Path) -> None:
+    mark_start(path := tmp_path / "log")
+    for before, after in (("", ""), ("a", "a\n-- new start --\n"), ("a\n", "a\n-- new start --\n")):
+        path.write_text(before)
+        mark_start(path)
+        assert read(path)["text"] == after

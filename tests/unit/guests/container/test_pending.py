@@ -8,6 +8,7 @@ from kvorum.container.lxc.raw_lines import in_last_snapshot
 from kvorum.guests.config.changes import ConfigChange, pending_notices
 from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.guests.fit import Node, Run, Way
+from kvorum.operations.container.creation import with_host_managed
 from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
 
@@ -40,3 +41,25 @@ def test_only_a_new_volume_takes_a_format(text: str) -> None:
     Mount.parse("rootfs", "local:8,format=qcow2")
     with pytest.raises(ValueError, match="format"):
         Mount.parse("rootfs", text)
+
+
+def test_the_lines_of_a_snapshot_s_image_are_no_mistake() -> None:
+    text = f"{ROOT}entrypoint: /app\nlxc.init.uid: 2\n[old]\n{ROOT}lxc.init.uid: 1\n"
+    assert not in_last_snapshot(ContainerConfig.parse(100, text))
+
+
+@pytest.mark.parametrize("key", ["net0", "net1"])
+@pytest.mark.parametrize(
+    ("text", "option", "is_managed"),
+    [
+        ("entrypoint: /app", "", True),
+        ("entrypoint: /app\nnet0: name=eth0,host-managed=1", "", True),
+        ("entrypoint: /app\nnet0: name=eth0,host-managed=1", ",host-managed=0", False),
+        ("entrypoint: /init\nnet0: name=eth0", "", False),
+        ("net0: name=eth0,host-managed=1", "", False),
+    ],
+)
+def test_an_application_s_cards_stay_host_managed(key: str, text: str, option: str, is_managed: bool) -> None:
+    config, request = ContainerConfig.parse(100, f"{text}\n"), {key: f"name=lan,ip=dhcp{option}"}
+    after = config.edit(first := with_host_managed(request, config))
+    assert after.cards[key].host_managed == is_managed and with_host_managed(request, after) == first

@@ -13,6 +13,7 @@ from tenants import MINE, Rights, Tenants
 
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.backup.restore_test.containers import isolated
+from kvorum.container import inside
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
@@ -23,7 +24,7 @@ from kvorum.interface import Context, Identity
 from kvorum.operations.container import restore
 from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.restoring import RestoreOptions
-from kvorum.operations.rights import Request, check_rights, kept_for_root
+from kvorum.operations.rights import Request, check_rights, kept_for_root, restored_filter
 from kvorum.operations.rights.containers import with_root_lines
 from kvorum.operations.snapshots import requests as snapshots
 from kvorum.replication.copies.clone import cloned
@@ -337,3 +338,27 @@ async def test_settings_past_their_common_limit_stay_but_do_not_grow(world: Worl
     assert world.allows(changing(text, "memory: 64")) and world.allows(changing(text, "mp0: local:1,mp=/a"))
     with pytest.raises(ParameterError, match="at most 65536"):
         world.allows(changing(text, "mp10: local:1,mp=/a"))
+
+
+async def test_a_restore_keeps_a_card_s_limits_and_names_what_it_undoes(world: World) -> None:
+    present = parse("memory: 64\nnet0: name=eth0,firewall=1,ip=192.0.2.2/24,rate=1\nnet1: name=eth1\n")
+    old = {"memory": "999", "net0": "name=eth0,ip=192.0.2.9/24,ip6=auto"}
+    kept = restored_filter(world.context({(PATH, "VM.Backup")}), old, "", present)
+    assert kept.cards == {"net0": "name=eth0,firewall=1,rate=1,ip=192.0.2.2/24"}
+    assert "changes memory, net1, which" in kept.warnings[-1]
+    free = restored_filter(world.context(EVERYTHING), old, "", present)
+    assert not free.cards and not free.warnings
+
+
+@pytest.mark.parametrize(("text", "is_admin"), [("", True), ("", False), (BARE, True)])
+async def test_only_an_administrator_s_restore_unpacks_as_the_node_s_root(
+    world: World, monkeypatch: pytest.MonkeyPatch, text: str, is_admin: bool
+) -> None:
+    await world.store.write(f"nodes/n1/lxc/{CT}.conf", old := f"{text}rootfs: {OWN},size=1G\n")
+    backup = AsyncMock(saved=Mock(config=old, firewall=""))
+    monkeypatch.setattr(restore, "_source", AsyncMock(return_value=(backup, "")))
+    monkeypatch.setattr(restore.Creation, "work", AsyncMock(side_effect=lambda plan: plan))
+    ctx = world.context(EVERYTHING if is_admin else EVERYTHING - {("/", "Sys.Modify")})
+    plan = await restore.work(ctx, RestoreOptions(CT, "a", force=True), False, "", "")
+    await plan.fill(inside.Tree(inside.Volume(Path("unused"))), plan.config, Lines())
+    assert backup.unpack.call_args.args[0].is_privileged == (is_admin and not text)

@@ -39,7 +39,7 @@ from kvorum.operations.clone.template import Templates
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.container import restore
 from kvorum.operations.container.change import ContainerChanges
-from kvorum.operations.container.creation import Creation, Plan, with_macs
+from kvorum.operations.container.creation import Creation, Plan, with_host_managed, with_macs
 from kvorum.operations.container.variables import VariableChange
 from kvorum.operations.destroy import destroy_work
 from kvorum.operations.parameters import (
@@ -205,6 +205,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     manager = ctx.service(GuestManager)
     config = manager.registry.container_config(p.vmid)
     settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), config.applied().cards)
+    settings = with_host_managed(settings, config.applied())
     delete, revert = frozenset(words(p.delete)) | emptied(p, _CONFIG_OWN, SCHEMA), frozenset(words(p.revert))
     if raw := sorted(key for key in delete if key.split(".")[0] == "lxc"):
         raise ParameterError({"delete": f"'{raw[0]}' is a raw line; edit /etc/pve/lxc/{p.vmid}.conf as root"})
