@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.cluster.size import size_problems
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
@@ -62,6 +63,7 @@ def add_checks(
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
         checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
+        checks.add("cluster-size", partial(size_problems, store), on=[members])
         checks.add("ports", partial(ports.check, store), every_s=20, on=[members])
         on: list[Source] = [members, kernel.changes, store.on_files("datacenter.cfg")]
         checks.add("migration-network", partial(ports.check_networks, store), on=on)

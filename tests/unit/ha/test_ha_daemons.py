@@ -10,6 +10,7 @@ import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -47,13 +48,14 @@ from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.fencing import departure, watchdogs
 from kvorum.ha.fencing.ballots import Ballot
-from kvorum.ha.fencing.heartbeat import Incarnation
+from kvorum.ha.fencing.heartbeat import Beat, Incarnation
 from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.manager import status_file
 from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Status, Stop
 from kvorum.ha.settings.changes import queue_order, read_status
 from kvorum.ha.status import reports
+from kvorum.ha.status.problems import watchdog_problems
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import NoParameters, TaskLog
 from kvorum.replication.transfer import announcement
@@ -121,6 +123,38 @@ async def test_a_slow_watchdog_is_armed_only_after_the_store_has_its_time(
     monkeypatch.undo()
     async with world.running():
         await until(lambda: late_resets.read(world.store, ["n1"]) == {})
+
+
+async def test_the_lease_is_longer_while_heartbeats_come_only_through_the_store(
+    world: World, monkeypatch: Patch
+) -> None:
+    published, transact, numbers, refused = world.store.published, world.store.transact, count(1), []
+
+    def with_peer(key: str) -> Any:
+        beat = Beat("n2", Incarnation(1, 1), next(numbers), {}, {})
+        return {**published(key), "n2": wire.encode(beat)} if key == lrm_module.BEAT else published(key)
+
+    def own_beat() -> Any:
+        return wire.decode(published(lrm_module.BEAT)["n1"])
+
+    async def refusing(operations: Sequence[Operation], *args: Any, **more: Any) -> int:
+        if len(refused) < 5 and any(each.path == late_resets.path("n1") for each in operations):
+            refused.append(own_beat().fenced)
+            raise NoQuorum("no quorum")
+        return await transact(operations, *args, **more)
+
+    cluster = Cluster(Ballot(1, {"n1": 2, "n2": 1}), pause_s=0.1)
+    monkeypatch.setattr(lrm_module, "read_cluster", lambda store: cluster)
+    monkeypatch.setattr(world.store, "published", with_peer)
+    monkeypatch.setattr(world.store, "transact", refusing)
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.started == {100} and "n1" in lrm_reports(world.store))
+        await until(lambda: own_beat().fenced > FAST.fenced and own_beat().misses_datagrams)
+        assert refused == [FAST.fenced] * 5
+        record = late_resets.read(world.store, ["n1"])["n1"]
+        assert FAST.wait_for(record.reset_s) == pytest.approx(own_beat().fenced)
+        assert [each.code for each in await watchdog_problems(world.store)] == ["heartbeat-port-closed"]
 
 
 async def test_a_slow_watchdog_is_not_armed_while_a_member_is_known_to_be_too_old(

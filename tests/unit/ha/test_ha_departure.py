@@ -41,7 +41,7 @@ def test_a_heartbeat_with_more_or_fewer_fields_is_understood() -> None:
     beat = Beat("n1", RUN, 1, {}, {}, going=Going.DAEMON, spares={"n2": RUN})
     fields = msgspec.msgpack.decode(wire.encode(beat))
     assert wire.decode(msgspec.msgpack.encode([*fields, "of a later version"])) == beat
-    assert wire.decode(msgspec.msgpack.encode(fields[:-2])) == Beat("n1", RUN, 1, {}, {})
+    assert wire.decode(msgspec.msgpack.encode(fields[:-3])) == Beat("n1", RUN, 1, {}, {})
 
 
 @pytest.mark.parametrize(

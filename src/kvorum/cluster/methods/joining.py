@@ -31,6 +31,7 @@ from kvorum.cluster.methods.models import (
 )
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.cluster.qdevice.follower import DeviceFollower
+from kvorum.cluster.size import size_problems
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import (
     Conflict,
@@ -160,6 +161,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             log.line(message)
         for message in lost_settings:
             log.line(message)
+        for problem in await size_problems(ctx.store):
+            log.warn(f"{problem.message} {problem.remedy}")
         log.line(f"successfully added node '{ctx.store.node}' to cluster.")
 
     return Work("clusterjoin", "", run)

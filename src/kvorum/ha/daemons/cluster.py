@@ -12,6 +12,7 @@ from kvorum.cluster.keys.heartbeat_key import KEY, KEY_BYTES, stored_key
 from kvorum.core import property_string
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration, DocumentError
+from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.store import Expect, Membership, Store, Write
 from kvorum.store.options import cluster_option
@@ -24,6 +25,8 @@ class Cluster:
     ballot: Ballot
     links: Mapping[str, Mapping[int, str]] = field(default_factory=dict)
     """The nodes' Corosync addresses, such as ``{"n1": {0: "192.0.2.1"}}`` for link 0 of node n1."""
+    pause_s: float = 0.0
+    """How long Corosync takes to give up a lost node, or 0 if that is unknown."""
 
     def routes(self, local_node: str) -> list[tuple[str, str]]:
         """Returns a (local address, remote address) pair for each link from ``local_node`` to a peer."""
@@ -51,7 +54,8 @@ def read_cluster(store: Store) -> Cluster:
 @lru_cache(maxsize=2)
 def _cluster(text: str) -> Cluster:
     configuration = Configuration.read(text)
-    return Cluster(ballot_of(configuration), {node.name: node.addresses for node in configuration.nodes})
+    links = {node.name: node.addresses for node in configuration.nodes}
+    return Cluster(ballot_of(configuration), links, failure_detection_seconds(configuration))
 
 
 def ballot_of(configuration: Configuration) -> Ballot:

@@ -1,7 +1,7 @@
 """Keeps a record in the store for each node whose watchdog resets later than usual.
 
 The HA manager waits correspondingly longer before it takes over the node's guests. The node arms such a
-watchdog only after the store has acknowledged the record.
+watchdog, or lengthens its lease, only after the store has acknowledged the record.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from kvorum.ha.status.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
 from kvorum.store.node_versions import old_manager_message
 
+DETOUR = "Some heartbeats of HA arrive only through Corosync, and not on UDP port 5414."
 _UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
 """Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
 
@@ -45,34 +46,40 @@ class OwnRecord:
         go on while the store has no quorum.
         """
         self._store = store
-        stored = self._stored()
-        self.acknowledged_s = min(announced_s, stored.reset_s) if stored is not None else 0.0
+        stored = self.stored()
+        self.acknowledged_s = min(announced_s, stored.watchdog_s) if stored is not None else 0.0
         """The longer reset time that every HA manager will wait for, or 0."""
+        self.extension_s = 0.0
+        """The extension of the lease that every HA manager will wait for."""
 
     def needs_update(self, wanted: LateReset | None, *, may_shorten: bool) -> bool:
         """Returns whether ``update`` has to be called. ``None`` stands for the usual reset time.
 
         ``may_shorten`` must be false while a slower watchdog than ``wanted`` may still be armed.
         """
-        stored, wanted_s = self._stored(), wanted.reset_s if wanted is not None else 0.0
-        if stored == wanted and self.acknowledged_s == wanted_s:
+        stored, wanted_s = self.stored(), wanted.watchdog_s if wanted is not None else 0.0
+        extension_s = wanted.extension_s if wanted is not None else 0.0
+        if stored == wanted and (self.acknowledged_s, self.extension_s) == (wanted_s, extension_s):
             return False
-        if stored is not None and wanted_s < stored.reset_s and not may_shorten:
+        if stored is not None and wanted_s < stored.watchdog_s and not may_shorten:
             return False
         return wanted is None or not old_manager_message(self._store)
 
     async def update(self, wanted: LateReset | None) -> None:
         """Write or delete the record. Raises ``KvorumError``."""
-        store, wanted_s = self._store, wanted.reset_s if wanted is not None else 0.0
+        store, wanted_s = self._store, wanted.watchdog_s if wanted is not None else 0.0
         self.acknowledged_s = min(self.acknowledged_s, wanted_s)
+        extension_s = wanted.extension_s if wanted is not None else 0.0
+        self.extension_s = min(self.extension_s, extension_s)
         operations: list[Operation] = []
         if wanted is not None:
             operations.append(Write(path(store.node), msgspec.json.encode(wanted)))
-        elif self._stored() is not None:
+        elif self.stored() is not None:
             operations.append(Delete(path(store.node)))
         # A manager that is already fencing this node may have read the old record.
         await store.transact(operations, [Expect(records.path(store.node), None)], who="root@pam")
-        self.acknowledged_s = wanted_s
+        self.acknowledged_s, self.extension_s = wanted_s, extension_s
 
-    def _stored(self) -> LateReset | None:
+    def stored(self) -> LateReset | None:
+        """Returns the record as this node's store shows it."""
         return read(self._store, [self._store.node]).get(self._store.node)

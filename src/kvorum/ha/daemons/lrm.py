@@ -56,6 +56,7 @@ from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
 from kvorum.ha.fencing import departure
 from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.detour import Detour
 from kvorum.ha.fencing.heartbeat import Beat, Going
 from kvorum.ha.fencing.jitter import Jitter
 from kvorum.ha.fencing.liveness import Liveness
@@ -101,6 +102,8 @@ class Lrm:
             devices, descriptors, self._timing, paths.state, clock, resuming=self._run.needs_lease
         )
         self._late_reset = late_resets.OwnRecord(store, self._run.watchdog)
+        stored = self._late_reset.stored() or LateReset(0.0)
+        self._detour = Detour(self._timing, clock(), stored.extension_s, stored.reset_s)
         # An inherited watchdog stays armed until pvedaemon says otherwise. The saved state may be old.
         self._needs_lease = self._runs_guests = self._run.needs_lease or bool(self._guard.armed)
         self._may_exit, self._may_disarm, self._version = False, True, 0
@@ -268,18 +271,19 @@ class Lrm:
         timing = announced_timing(
             self._timing, fast=self._fast, armed=armed, stored_s=self._late_reset.acknowledged_s
         )
+        timing = self._detour.lengthened(timing, self._late_reset.extension_s, self._clock())
         liveness.departures.going = self._going
         liveness.departures.apply_members(self._store.membership.online, self._clock())
         beat = liveness.beat(
             self._clock(), idle=not self._runs_guests, timing=timing, armed=bool(self._guard.armed)
         )
-        data = wire.encode(beat)
+        data = wire.encode(beat._replace(misses_datagrams=self._detour.misses_datagrams(self._clock())))
         self._datagrams.send(data, self._routes)
         self._run_in_background("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
         self._forward(beat)
         for node, published in self._store.published(BEAT).items():
             if node != self._store.node:
-                self._receive(published)
+                self._receive(published, direct=False)
         self._protect()
         self._send_grants()
         self._save_run(liveness)
@@ -307,6 +311,8 @@ class Lrm:
             self._run = run_state.begin(self._paths.state, self._paths.run)
         self._load_keys()
         self._guard.survey()
+        if (stored := self._late_reset.stored()) is not None and stored.extension_s:
+            self._store_reset_time()
         self._protect()
         self._send_grants()
 
@@ -350,6 +356,7 @@ class Lrm:
         if cluster != self._cluster:
             self._stop_connecting()
             self._cluster, self._connected, self._addresses = cluster, False, {}
+            self._detour.pause_s = cluster.pause_s
             await self._connect(cluster)
         elif not self._connected:  # in the background, because a slow name server would delay the heartbeats
             self._run_in_background("connect", lambda: self._connect(cluster))
@@ -374,12 +381,13 @@ class Lrm:
         if (task := self._background.pop("connect", None)) is not None:
             task.cancel()
 
-    def _receive(self, data: bytes) -> None:
-        if self._liveness is None or data in self._received:
-            return  # the node sends no heartbeats, or this one is a duplicate
-        self._received.append(data)
-        beat = wire.decode(data)
-        if beat is not None:
+    def _receive(self, data: bytes, *, direct: bool = True) -> None:
+        is_new = data not in self._received
+        if self._liveness is None or not (is_new or direct) or (beat := wire.decode(data)) is None:
+            return
+        self._detour.receive_beat(beat, self._clock(), direct=direct)
+        if is_new:
+            self._received.append(data)
             until = self._liveness.lease.until
             self._liveness.receive_beat(beat, self._clock())
             self._forward(beat)
@@ -460,6 +468,9 @@ class Lrm:
         """Tell the HA managers through the store whether this node's watchdog resets later than usual."""
         guard = self._guard
         wanted = LateReset(guard.reset_s, reason) if (reason := guard.late_reason) else None
+        if extension_s := self._detour.wanted_s(self._clock()):
+            reset_s = max(guard.reset_s, self._timing.watchdog) + extension_s
+            wanted = LateReset(reset_s, f"{reason} {late_resets.DETOUR}".lstrip(), extension_s)
         if self._late_reset.needs_update(wanted, may_shorten=bool(guard.armed) or self._released):
             self._run_in_background("reset time", lambda: self._late_reset.update(wanted))
 

@@ -34,6 +34,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     """
     going: int = 0
     spares: Mapping[str, tuple[int, int]] = msgspec.field(default_factory=dict)
+    misses_datagrams: bool = False
 
 
 def packed(beat: Beat) -> WireBeat:
@@ -65,6 +66,7 @@ def packed(beat: Beat) -> WireBeat:
         },
         int(beat.going),
         {node: (incarnation.boot, incarnation.start) for node, incarnation in beat.spares.items()},
+        beat.misses_datagrams,
     )
 
 
@@ -81,6 +83,7 @@ def unpacked(beat: WireBeat) -> Beat:
         beat.fenced,
         Going(beat.going) if beat.going in list(Going) else Going.NODE,
         {node: Incarnation(*incarnation) for node, incarnation in beat.spares.items()},
+        beat.misses_datagrams,
     )
 
 

@@ -39,6 +39,8 @@ class Departures:
     ) -> None:
         self.going = Going.STAYS
         """What this node announces in its heartbeats."""
+        self.longest_lease = 0.0
+        """The latest end of a lease that this node's heartbeats so far can give."""
         self._node, self._incarnation, self._timing = node, incarnation, timing
         # A node that has not been heard yet may already rely on this run's echoes.
         self._latest = {other: (now, Beat(other, Incarnation(0, 0), 0, {}, {})) for other in others}
@@ -56,7 +58,7 @@ class Departures:
         self._voters.discard(beat.node)
         self._counts_until.pop(beat.node, None)
         if beat.going:
-            self._counts_until[beat.node] = now + self._timing.lease + self._timing.interval
+            self._counts_until[beat.node] = self._lease_end(now)
         if beat.going is Going.NODE:
             self._voters.add(beat.node)
 
@@ -67,8 +69,11 @@ class Departures:
         off, they rest on the leaving node's vote, which outlasts that node's heartbeats.
         """
         for node in self._voters:
-            self._counts_until[node] = now + self._timing.lease + self._timing.interval
+            self._counts_until[node] = self._lease_end(now)
         self._voters.intersection_update(members)
+
+    def _lease_end(self, now: float) -> float:
+        return max(now + self._timing.lease, self.longest_lease) + self._timing.interval
 
     def leavers(self, now: float) -> dict[str, Incarnation]:
         """Returns the nodes that are leaving, or have left so recently that the lease may rest on them."""

@@ -86,6 +86,8 @@ class Beat(NamedTuple):
     going: Going = Going.STAYS
     spares: Mapping[str, Incarnation] = MappingProxyType({})
     """The leaving nodes that the sender can do without."""
+    misses_datagrams: bool = False
+    """Whether some node's heartbeats reach the sender only through the store (see ``detour``)."""
 
 
 class Echoes:

@@ -94,6 +94,7 @@ class Liveness:
         self.judge = Judge(self.ballots, timing)
         self._node, self._incarnation, self._timing = node, incarnation, timing
         self.departures = Departures(node, self._others(), incarnation, timing, now)
+        self.departures.longest_lease = until
         self._echoes = Echoes(self._others(), records, now, timing.fenced)
         self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
@@ -126,6 +127,7 @@ class Liveness:
         self._last_beat_at = now
         had_lease = self.lease.holds(now)
         number = self.lease.send(now, timing)
+        self.departures.longest_lease = max(self.departures.longest_lease, now + timing.lease)
         self._note_new_lease(had_lease, now)
         echoes = self._echoes
         version = self.ballots.newest.version

@@ -9,6 +9,7 @@ from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.corosync import Configuration
+from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code
 from kvorum.ha.daemons import late_resets
@@ -151,7 +152,7 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     if configuration.device is None or survives:
         return []
     # Imported late, because it loads the store's whole protocol.
-    from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
+    from kvorum.store.group.qdevice_settling import of_configuration
 
     vote_delay = failure_detection_seconds(configuration) + of_configuration(configuration, confirmed=True)
     reset_delay = timing.lease + timing.watchdog - timing.interval

@@ -20,6 +20,8 @@ class Corosync:
 
     def __init__(self, world: World) -> None:
         self._world = world
+        self.pause_s = FORMING_SECONDS[1]
+        """The longest time until a new membership. In a real cluster, it grows with the nodes."""
         self._device_side = frozenset[str]()
         """The nodes that have the quorum device's vote."""
         self._device_since = 0.0
@@ -44,7 +46,8 @@ class Corosync:
                 view = world.store.views[name]
                 if view is not None and not view.members <= members:
                     world.store.broken.add(name)
-            world.at(world.rng.uniform(*FORMING_SECONDS), partial(self._form, members, generation))
+            delay = world.rng.uniform(*FORMING_SECONDS) + (self.pause_s - FORMING_SECONDS[1])
+            world.at(delay, partial(self._form, members, generation))
         for name in world.hosts.keys() - {name for group in groups.values() for name in group}:
             world.store.broken.add(name)
         if world.ballot.device_votes:
@@ -87,9 +90,9 @@ class Corosync:
         if not side or not any(group >= side for group in groups):
             winner = max(groups, key=lambda group: (len(group), world.rng.random()), default=frozenset())
             for name in sorted(side - winner):
-                until = world.now + world.rng.uniform(0, FORMING_SECONDS[1] + world.timing.qdevice)
+                until = world.now + world.rng.uniform(0, self.pause_s + world.timing.qdevice)
                 self._vote_loss_noticed_at[name] = until
-            self._device_side, self._device_since = winner, world.now + FORMING_SECONDS[1]
+            self._device_side, self._device_since = winner, world.now + self.pause_s
 
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
         """Returns whether the node ``name`` still believes that ``members`` have the quorum device's vote.

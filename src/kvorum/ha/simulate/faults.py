@@ -34,6 +34,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
     faults += (missing_bridge,) * 4 if shape.obstacles else ()
     faults += (damaged_disk, dying_disk, damaged_for_a_moment) * 2 if shape.damage else ()
+    faults += (closed_port, cut_off_and_forgotten) * 3 if shape.ports else ()
     faults = ORDERLY_ENDS if shape.calm else faults + (SHUTDOWN_FAULTS if shape.shutdowns else ())
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
@@ -192,6 +193,12 @@ def corosync_partition(world: World, host: Host) -> None:
 def heartbeat_partition(world: World, host: Host) -> None:
     """A partition blocks the heartbeats that nodes send directly to each other. Corosync still works."""
     _split(world, corosync=False, direct=True)
+
+
+def closed_port(world: World, host: Host) -> None:
+    """From now on, the heartbeats' port is closed on this node, on all nodes, or on none."""
+    closed = world.rng.choice(([host.name], list(world.hosts), []))
+    world.missed_by, world.changed_at = lambda beat: closed, world.now
 
 
 def _split(world: World, *, corosync: bool, direct: bool) -> None:

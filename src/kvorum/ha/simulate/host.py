@@ -11,6 +11,7 @@ from kvorum.ha import agent as lrm
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.fencing import departure, watchdogs
 from kvorum.ha.fencing.ballots import Ballot
+from kvorum.ha.fencing.detour import Detour
 from kvorum.ha.fencing.heartbeat import Beat, Going, Incarnation
 from kvorum.ha.fencing.liveness import Liveness, Question
 from kvorum.ha.fencing.power import Power
@@ -73,6 +74,13 @@ class Host:
     """The ballots (distributions of votes) that the node has saved to disk."""
     inbox: list[Beat] = field(default_factory=list)
     """The heartbeats that arrived while the node was frozen."""
+    published: dict[str, Beat] = field(default_factory=dict)
+    """The heartbeats that came only through the store. The LRM reads them after it has sent its own."""
+    detour: Detour = field(init=False)
+    extension_s: float = 0.0
+    """The extension of the lease that the store has acknowledged."""
+    _stored_extension_s: float = 0.0
+    """The extension's share of this node's reset time in the store."""
     equipment: Equipment = field(default_factory=Equipment)
     plan: watchdogs.Plan = field(default_factory=lambda: Equipment().plan())
     """What the LRM believes about the equipment."""
@@ -186,8 +194,13 @@ class Host:
         self.frozen = False
         beats, self.inbox = self.inbox, []
         for beat in beats:
-            if self.liveness is not None:
-                self.liveness.receive_beat(beat, self.clock())
+            self.receive_beat(beat, direct=True)
+
+    def receive_beat(self, beat: Beat, *, direct: bool) -> None:
+        """Pass a heartbeat to the LRM, if that runs."""
+        if self.liveness is not None:
+            self.detour.receive_beat(beat, now := self.clock(), direct=direct)
+            self.liveness.receive_beat(beat, now)
 
     def start_daemons(self) -> None:
         """Start the HA daemons. They know only what is in the store and in /run."""
@@ -208,7 +221,10 @@ class Host:
         ) = None
         self._asking = self._confirming = self._deciding = self._storing = False
         self._waived = self._waiving = self.is_stopped = False
-        self.stored_s = min(self._lease[1], self.files().late_resets.get(self.name, 0.0))
+        reset_s, self.extension_s = self.files().late_resets.get(self.name, 0.0), 0.0
+        self.stored_s = min(self._lease[1], max(0.0, reset_s - self._stored_extension_s))
+        self.detour = Detour(self.world.timing, self.clock(), self._stored_extension_s, reset_s)
+        self.published.clear()
 
     def stop_daemons(self) -> None:
         """Stop the HA daemons. The watchdog stays armed, and closing its device feeds it."""
@@ -242,9 +258,12 @@ class Host:
         timing = announced_timing(self.world.timing, fast=self.fast, armed=armed, stored_s=self.stored_s)
         view, idle = self.world.store.views[self.name], not self.guests_with_process()
         liveness.departures.apply_members(view.members if view is not None else (), self.clock())
-        self.world.broadcast_beat(
-            self, liveness.beat(self.clock(), idle=idle, timing=timing, armed=self.armed)
-        )
+        timing = self.detour.lengthened(timing, self.extension_s, self.clock())
+        beat = liveness.beat(self.clock(), idle=idle, timing=timing, armed=self.armed)
+        beat = beat._replace(misses_datagrams=self.detour.misses_datagrams(self.clock()))
+        self.world.broadcast_beat(self, beat)
+        while self.published:
+            self.receive_beat(self.published.popitem()[1], direct=False)
         self._guard(liveness, agent)
         if self.liveness is None:
             return
@@ -331,16 +350,21 @@ class Host:
     def _store_reset_time(self) -> None:
         """Write the watchdog's reset time into the store if it is longer than usual, or else remove it."""
         wanted = self.plan.reset_s if self.plan.reset_s > self.world.timing.watchdog else 0.0
-        if self._storing or wanted == self.stored_s == self.files().late_resets.get(self.name, 0.0):
+        self.detour.pause_s = self.world.corosync.pause_s
+        extension = self.detour.wanted_s(self.clock())
+        total = max(wanted, self.world.timing.watchdog) + extension if extension else wanted
+        known = self.stored_s, self.extension_s, self.files().late_resets.get(self.name, 0.0)
+        if self._storing or known == (wanted, extension, total):
             return
+        self.extension_s, self._stored_extension_s = min(self.extension_s, extension), extension
         self._storing, incarnation = True, self.incarnation
 
         def answered(committed: bool) -> None:
             if self.incarnation == incarnation:
                 self._storing = False
-                self.stored_s = wanted if committed else 0.0
+                self.stored_s, self.extension_s = (wanted, extension) if committed else (0.0, 0.0)
 
-        self._send(Transaction(late_resets={self.name: wanted}, record_versions={self.name: None}), answered)
+        self._send(Transaction(late_resets={self.name: total}, record_versions={self.name: None}), answered)
 
     def _set_timeout(self, *, short: bool) -> None:
         self.timeout = self.plan.short_reset_s if short else self.plan.reset_s

@@ -14,7 +14,7 @@ import heapq
 import itertools
 import random
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn
@@ -77,6 +77,8 @@ class Shape:
     """Whether some nodes lack what a guest needs, such as a bridge."""
     shutdowns: bool = False
     """Whether nodes and their HA daemons also end in an orderly way, alone or together."""
+    ports: bool = False
+    """Whether firewalls drop the heartbeats' datagrams now and then."""
     calm: bool = False
     """Whether nothing else happens than these orderly ends. Every reset is then a ``Violation``."""
 
@@ -108,6 +110,9 @@ class World:
         """
         self.direct_partition = dict.fromkeys(names, 0)
         """Each node's partition number for direct heartbeats. Nodes with the same number reach each other."""
+        self.missed_by: Callable[[Beat], Collection[str]] = lambda beat: ()
+        """Returns the nodes for which a firewall drops a heartbeat's datagram."""
+        self._missed: dict[str, Collection[str]] = {}
         self.counts = Counter[str]()
         self.events: list[dict[str, object]] = []
         self.outages: list[float] = []
@@ -175,7 +180,10 @@ class World:
 
     def reaches(self, source: Host, target: Host) -> bool:
         """Returns whether ``source``'s heartbeats reach ``target``, directly or through the store."""
-        if self.direct_partition[source.name] == self.direct_partition[target.name]:
+        if target.name in self._missed.get(source.name, ()):
+            if source.name in self.store.broken:
+                return False
+        elif self.direct_partition[source.name] == self.direct_partition[target.name]:
             return True
         side, view = self.partition[source.name], self.store.views[source.name]
         same = side >= 0 and side == self.partition[target.name]
@@ -183,10 +191,13 @@ class World:
 
     def broadcast_beat(self, source: Host, beat: Beat) -> None:
         """Send a heartbeat to all other nodes. Some arrive late."""
+        missed = self._missed[source.name] = self.missed_by(beat)
         for target in self.hosts.values():
             if target is source or not self.reaches(source, target):
                 continue
-            if self.rng.random() < 0.01:
+            if target.name in missed:
+                target.published[source.name] = beat
+            elif self.rng.random() < 0.01:
                 delay = self.rng.choice((0.3, 2.0, 8.0))
                 self.at(delay, partial(self._deliver, target, beat))
                 for host in (source, target):
@@ -198,8 +209,8 @@ class World:
     def _deliver(self, target: Host, beat: Beat) -> None:
         if target.frozen:
             target.inbox.append(beat)
-        elif target.power and target.liveness is not None:
-            target.liveness.receive_beat(beat, target.clock())
+        elif target.power:
+            target.receive_beat(beat, direct=True)
 
     def send(self, host: Host, change: Transaction, on_answer: Answer) -> None:
         """Send a node's change to the store. ``on_answer`` learns whether the change was committed.

@@ -123,6 +123,8 @@ async def watchdog_problems(store: Store) -> list[Problem]:
         ]
     if (late := late_resets.read(store, [node]).get(node)) is None:
         return []
+    if late.extension_s:
+        return [_detour()]
     seconds = round(Timing().wait_for(late.reset_s))
     return [
         Problem(
@@ -134,6 +136,16 @@ async def watchdog_problems(store: Store) -> list[Problem]:
             {"node": node, "seconds": seconds, "reason": late.reason},
         )
     ]
+
+
+def _detour() -> Problem:
+    return Problem(
+        "heartbeat-port-closed",
+        Severity.WARNING,
+        Object.cluster(),
+        f"{late_resets.DETOUR} A failover takes longer, and a failure of Corosync can reset nodes.",
+        "Let UDP port 5414 and IP fragments pass between all nodes.",
+    )
 
 
 async def fence_problems(store: Store) -> list[Problem]:

@@ -77,13 +77,20 @@ class WatchdogReport(msgspec.Struct, frozen=True):
     """Why the node can't arm a watchdog, and so can't run guests under HA (otherwise empty)."""
 
 
-class LateReset(msgspec.Struct, frozen=True):
+class LateReset(msgspec.Struct, frozen=True, omit_defaults=True):
     """Says that a node's watchdog resets it later than usual. The store keeps this record in a file."""
 
     reset_s: float = msgspec.field(name="reset")
-    """The longest time from the last feeding to the reset, in seconds."""
+    """The longest time from the last feeding to the reset, plus ``extension_s``, in seconds."""
     reason: str = ""
     """Why the reset is late, as sentences."""
+    extension_s: float = msgspec.field(default=0.0, name="extension")
+    """By how much the node's lease may be longer than usual (see ``fencing.detour``)."""
+
+    @property
+    def watchdog_s(self) -> float:
+        """The watchdog's share of ``reset_s``."""
+        return self.reset_s - self.extension_s
 
 
 class Waiver(msgspec.Struct, frozen=True):

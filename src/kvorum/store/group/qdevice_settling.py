@@ -22,9 +22,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from kvorum.corosync import Configuration, DocumentError, Section
+from kvorum.corosync.timeouts import (
+    DEFAULT_COEFFICIENT_MS,
+    DEFAULT_TOKEN_MS,
+    failure_detection_seconds,
+    milliseconds,
+)
 from kvorum.store.protocol.stall import PAUSE_SECONDS
 
-_TOKEN_MS, _COEFFICIENT_MS = 3000, 650
 _DEVICE_MS, _DEVICE_SYNC_MS = 10_000, 30_000
 _QNETD_TIMEOUT_FACTOR = 1.5 * 0.8
 """The time after which QNetd drops a silent node, as a multiple of the QDevice's ``timeout``. QNetd waits for
@@ -41,7 +46,7 @@ def settle_seconds(config: Path, confirmed: bool = False) -> float:
     try:
         return of_configuration(Configuration.read(config.read_text()), confirmed)
     except (OSError, DocumentError):
-        detection_ms = 2.2 * (_TOKEN_MS + 30 * _COEFFICIENT_MS)
+        detection_ms = 2.2 * (DEFAULT_TOKEN_MS + 30 * DEFAULT_COEFFICIENT_MS)
         return (_DEVICE_MS + _DEVICE_SYNC_MS + detection_ms) / 1000 + PAUSE_SECONDS
 
 
@@ -63,30 +68,15 @@ def of_configuration(configuration: Configuration, confirmed: bool = False) -> f
         #   the wait ends, QNetd either hears from the node or disconnects it.
         # Even a brief loss of quorum is enough. Afterwards, a partition that needs the QDevice's vote can't
         # write until all its former members are back (see protocol.views).
-        return _QNETD_TIMEOUT_FACTOR * _milliseconds(device, "timeout", _DEVICE_MS) / 1000
+        return _QNETD_TIMEOUT_FACTOR * milliseconds(device, "timeout", _DEVICE_MS) / 1000
     device_ms = _DEVICE_MS + _DEVICE_SYNC_MS
     if device is not None:
-        device_ms = _milliseconds(device, "timeout", _DEVICE_MS) + _milliseconds(
+        device_ms = milliseconds(device, "timeout", _DEVICE_MS) + milliseconds(
             device, "sync_timeout", _DEVICE_SYNC_MS
         )
     return device_ms / 1000 + failure_detection_seconds(configuration) + PAUSE_SECONDS
 
 
-def failure_detection_seconds(configuration: Configuration) -> float:
-    """Returns the longest time in seconds that Corosync takes to notice missing members."""
-    totem = configuration.totem
-    coefficient = _milliseconds(totem, "token_coefficient", _COEFFICIENT_MS)
-    extra_nodes = max(0, len(configuration.nodes) - 2)
-    token = _milliseconds(totem, "token", _TOKEN_MS) + extra_nodes * coefficient
-    # Corosync's default for consensus is 1.2 times the token timeout.
-    return (token + (_milliseconds(totem, "consensus", 0) or 1.2 * token)) / 1000
-
-
 def _uses_ffsplit(device: Section) -> bool:
     net = device.section("net")
     return device.get("model") == "net" and net is not None and net.get("algorithm") == "ffsplit"
-
-
-def _milliseconds(section: Section, key: str, default: int) -> int:
-    value = section.get(key)
-    return int(value) if value is not None and value.isdigit() else default
