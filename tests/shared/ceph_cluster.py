@@ -1,4 +1,4 @@
-"""Runs a real Ceph cluster for tests: one monitor, one manager and one OSD of Debian 13.
+"""Runs a real Ceph cluster for tests: one monitor, one manager, one OSD and one MDS of Debian 13.
 
 The daemons run in a root file system of their own, and keep their data in memory. They need root.
 """
@@ -60,14 +60,15 @@ mount --bind "$2" "$1/mnt"; mount --rbind /dev "$1/dev"; mount -t proc proc "$1/
 exec chroot "$1" sh -euc '
 cd /mnt; export CEPH_CONF=/mnt/ceph.conf; mkdir mgr osd
 ceph-authtool -C keyring -g -n mon. --cap mon "allow *"
-for name in client.admin mgr.a osd.0; do
-  ceph-authtool keyring -g -n $name --cap mon "allow *" --cap osd "allow *" --cap mgr "allow *"
+for name in client.admin mgr.a osd.0 mds.a; do
+  ceph-authtool keyring -g -n $name --cap mon "allow *" --cap osd "allow *" --cap mgr "allow *" \
+    --cap mds "allow *"
 done
 ceph-mon --mkfs -i a --keyring keyring; cp keyring mon/keyring
 ceph-mon -f -i a &
 id=$(cat /proc/sys/kernel/random/uuid); ceph osd new $id
 ceph-osd -i 0 --mkfs --osd-uuid $id
-(cd /; exec ceph-osd -f -i 0) & ceph-mgr -f -i a &
+(cd /; exec ceph-osd -f -i 0) & ceph-mgr -f -i a & ceph-mds -f -i a &
 touch started; wait'
 """
 _CLIENT = """
@@ -83,6 +84,11 @@ sys.stdout.flush()
 os._exit(0)  # the threads of librados may crash while the interpreter ends
 """
 _DEADLINE_S = 180.0
+
+
+def ceph_root() -> Path:
+    """Returns the root file system with Ceph's programs."""
+    return rootfs.cached_root("ceph", ["ceph-mon", "ceph-osd", "ceph-mgr", "ceph-mds", "ceph-fuse"])
 
 
 class Ceph:
@@ -121,6 +127,17 @@ class Ceph:
         )
         return name
 
+    def new_file_system(self, name: str) -> str:
+        """Create the cluster's one CephFS, and return the key of a user with the same name."""
+        return self.python(
+            "for pool in ('meta', 'data'):\n"
+            "    command('osd pool create', pool=pool, pg_num=1, autoscale_mode='off')\n"
+            f"command('fs new', fs_name={name!r}, metadata='meta', data='data')\nimport time\n"
+            "while 'up:active' not in str(command('status')['fsmap']): time.sleep(0.2)\n"
+            f"command('fs authorize', filesystem={name!r}, entity='client.{name}', caps=['/', 'rw'])\n"
+            f"result = command('auth get', entity='client.{name}')[0]['key']"
+        )
+
     def empty(self, pool: str) -> None:
         """Remove all objects of a pool, and all keys of guests. That is quicker than a new pool."""
         self.python(
@@ -156,7 +173,7 @@ def running_ceph(address: str = "", enter: Sequence[str] = ()) -> Iterator[Ceph]
     has_client = subprocess.run(["/usr/bin/python3", "-c", "import rbd"], capture_output=True).returncode == 0
     if os.geteuid() != 0 or not has_client or not shutil.which("mmdebstrap"):
         pytest.skip("Ceph's daemons need root, mmdebstrap, python3-rbd and qemu-block-extra")
-    root = rootfs.cached_root("ceph", ["ceph-mon", "ceph-osd", "ceph-mgr"])
+    root = ceph_root()
     address = address or "127.{}.{}.100".format(*random.SystemRandom().sample(range(1, 255), 2))
     with tempfile.TemporaryDirectory(prefix="ceph-") as name, Path(name, "output").open("wb") as output:
         folder = Path(name)

@@ -31,11 +31,13 @@ STORE = {
     "\tusername pve\n\n"
     "zfspool: tank\n\tpool tank\n\tnodes pve2\n\n"
     "rbd: ceph\n\tpool vms\n\tcontent images\n\tkrbd 0\n\n"
-    "cephfs: files\n\tpath /mnt/pve/files\n\tcontent iso\n\n"
+    "cephfs: isos\n\tpath /mnt/pve/isos\n\tcontent iso\n\tfs-name cephfs\n\n"
+    "glusterfs: files\n\tpath /mnt/pve/files\n\tcontent iso\n\n"
     "pbs: vault\n\tdatastore a\n\tserver 192.0.2.6\n\tusername a@pbs\n\tencryption-key 1\n",
     "ceph.conf": "[global]\n\tmon_host = 192.0.2.11 192.0.2.12\n",
     "priv/storage/nas.pw": "password=secret-of-nas\n",
     "priv/storage/vault.enc": f'{{"kdf":null,"data":"{"A" * 43}="}}\n',
+    "priv/ceph/isos.secret": "secret-of-cephfs\n",
     "priv/ceph/ceph.keyring": "[client.admin]\n\tkey = secret-of-ceph\n",
     "nodes/pve1/qemu-server/100.conf": vm(100),
     "nodes/pve1/qemu-server/101.conf": vm(101, "nas", "hookscript: local:snippets/hook.sh\n"),

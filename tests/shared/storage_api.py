@@ -27,9 +27,11 @@ class AllowAll:
 class World:
     """A node that can call the storage methods, but can't run tasks."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, mounts: Mounts | None = None) -> None:
         self.store, services, self.server = MemoryStore("n1"), Services(), FileServer(root)
-        mounts = Mounts(root / "notes", lambda storage: "", table=self.server.table, run=self.server.run)
+        mounts = mounts or Mounts(
+            root / "notes", lambda storage: "", table=self.server.table, run=self.server.run
+        )
         self.storages = Storages(self.store, Paths.under(root), (), mounts)
         services.add(Storages, self.storages)
         self.caller = Caller(self.store, services, AllowAll(), NoTasks(), NoAudit())  # type: ignore[arg-type]

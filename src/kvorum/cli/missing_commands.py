@@ -6,7 +6,9 @@ from collections.abc import Mapping, Sequence
 
 _INTERNAL_COMMAND = "The nodes call this themselves in Proxmox VE. Kvorum's nodes use their API instead."
 _SUBSCRIPTION = "Kvorum needs no subscription, so there is nothing to set."
-_TYPES = "It has the types btrfs, cifs, dir, esxi, iscsi, lvm, lvmthin, nfs, pbs, rbd, restic and zfspool."
+_TYPES = (
+    "It has the types btrfs, cephfs, cifs, dir, esxi, iscsi, lvm, lvmthin, nfs, pbs, rbd, restic and zfspool."
+)
 _STORAGES = f"Kvorum has no storages of this type. {_TYPES}"
 _VOLUMES = (
     "Kvorum does not copy single volumes to a stream. Use 'vzdump' and 'qmrestore', or copy the file that "

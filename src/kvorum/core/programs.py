@@ -41,6 +41,7 @@ MAX_OUTPUT_BYTES = 64 << 20
 _CHUNK_BYTES = 1 << 16
 _ABORT_POLL_S = 0.1
 _PACKAGES = {
+    "ceph-common": ("mount.ceph",),
     "cifs-utils": ("mount.cifs",),
     "coreutils": ("sync",),
     "e2fsprogs": ("e2fsck", "mke2fs", "mkfs.ext4", "resize2fs", "tune2fs"),

@@ -105,7 +105,8 @@ def _add_storage(found: Named, type: str, options: Mapping[str, str]) -> None:
     with contextlib.suppress(ValueError):
         texts += monitors(options.get("monhost", ""))
     found.servers.update(_host(text)[0] for text in texts if text)
-    found.services += {"rbd": [_CEPH], "iscsi": [_ISCSI]}.get(type, [])  # their servers name further ones
+    # The servers of these kinds name further ones.
+    found.services += {"cephfs": [_CEPH], "rbd": [_CEPH], "iscsi": [_ISCSI]}.get(type, [])
     kind, _, address = options.get("repository", "").partition(":")
     if kind in ("sftp", "rest", "s3"):
         host, port = _host(address)

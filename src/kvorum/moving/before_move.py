@@ -31,7 +31,21 @@ MAX_OTHER_BYTES = 64 << 20
 """The limit for all files outside of /etc/pve together."""
 
 STORAGE_TYPES = frozenset(
-    ("btrfs", "cifs", "dir", "esxi", "iscsi", "lvm", "lvmthin", "nfs", "pbs", "rbd", "restic", "zfspool")
+    (
+        "btrfs",
+        "cephfs",
+        "cifs",
+        "dir",
+        "esxi",
+        "iscsi",
+        "lvm",
+        "lvmthin",
+        "nfs",
+        "pbs",
+        "rbd",
+        "restic",
+        "zfspool",
+    )
 )
 UNSUPPORTED_KEYS = r"amd-sev|intel-tdx|ivshmem|parallel\d+"
 UNSUPPORTED_DISK_OPTIONS = frozenset(("scsiblock", "snapshot"))

@@ -23,7 +23,7 @@ _LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent iso,vztmpl,backup\n"
 """The storage that Proxmox VE has without an entry."""
 _PLACE = (
     "server", "export", "share", "subdir", "datastore", "namespace", "pool", "vgname", "thinpool", "portal",
-    "target", "repository",
+    "target", "repository", "fs-name",
 )  # fmt: skip
 """The settings that say where a storage's data is, besides a directory's path and Ceph's monitors."""
 
@@ -55,7 +55,7 @@ def adopt(move: Move, present: StorageConfig) -> None:
 
 def _completed(move: Move, section: Section) -> Section:
     """Returns an entry that does not depend on the old cluster's ceph.conf, or on the old ids."""
-    if section.type == "rbd" and "monhost" not in section.options:
+    if section.type in ("cephfs", "rbd") and "monhost" not in section.options:
         user = section.options.get("username", "admin")
         if monitors := ceph.options_in(move.text(CLUSTER_CONF), user).get("mon_host"):
             return section.changed({"monhost": monitors})

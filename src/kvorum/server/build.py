@@ -214,7 +214,9 @@ def build(
         "node": node.part,
         "updates": _updates(base, machine, manager, services.get(Notifier)),
         "lists of backups": lister.running(),
-        "components": components.running("storage_checks", "links", "rolling", "verdicts", "metrics", "acme"),
+        "components": components.running(
+            "storage_checks", "ceph_health", "links", "rolling", "verdicts", "metrics", "acme"
+        ),
         "self-test": components.running("selftest"),
         "problems": _problems(base, machine, services.checks, manager, device),
     }

@@ -207,6 +207,14 @@ def storage_checks(base: Base) -> None:
         base.services.checks.add(name, find, on=[base.store.on_files("storage.cfg")], every_s=every_s)
 
 
+@component(storages=["cephfs", "rbd"])
+def ceph_health(base: Base) -> None:
+    from kvorum.storage.ceph_health import EVERY_S, find_problems
+
+    find = partial(find_problems, base.storages, base.store.node)
+    base.services.checks.add("ceph-health", find, on=[base.store.on_files("storage.cfg")], every_s=EVERY_S)
+
+
 @component(records=["{guests}/ceph"])
 def ceph_files(base: Base) -> None:
     KINDS.get("rbd")  # only a loaded kind removes the files of a storage that is gone

@@ -30,7 +30,7 @@ CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "im
 
 COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
-TYPES = frozenset(KINDS) | {"cephfs", "glusterfs", "iscsidirect", "zfs"}
+TYPES = frozenset(KINDS) | {"glusterfs", "iscsidirect", "zfs"}
 """The storage types that may appear in storage.cfg, including those that Kvorum does not support."""
 KEYS = frozenset({
     *COMMON_KEYS, "authsupported", "base", "blocksize", "comstar_hg", "comstar_tg", "content-dirs",

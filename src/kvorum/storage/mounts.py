@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import os
+import re
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -35,6 +36,8 @@ ERROR_CACHE_TTL_S = 15.0
 
 The daemon probes each storage at a shorter interval, and a successful probe clears the error.
 """
+_DEAD_MOUNT = ("Stale file handle", "endpoint is not connected", "transport endpoint shutdown")
+"""The errors that only a new mount ends: a replaced export, and a ceph-fuse that died or was evicted."""
 
 
 class Run(Protocol):
@@ -47,6 +50,17 @@ class Run(Protocol):
         stdin: str = "",
         environment: Mapping[str, str] | None = None,
     ) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """A command that mounts a storage."""
+
+    command: Sequence[str]
+    stdin: str = field(repr=False)
+    advice: str
+    """What to do if the command fails."""
+    environment: Mapping[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +80,8 @@ class Mount:
     has_password: bool = field(default=False, compare=False)
     purpose: str = ""
     """What a storage's second mount is for, such as ``locks``; empty for its main mount."""
+    invocation: Callable[[], Invocation] | None = field(default=None, compare=False)
+    """Returns the command to run instead of ``program``. Raises ``StorageError``."""
 
     @property
     def timeout_message(self) -> str:
@@ -194,10 +210,9 @@ class Mounts:
         try:
             return self._stat(mount)
         except ProgramFailed as failure:
-            if "Stale file handle" not in str(failure):
+            if not any(text in str(failure) for text in _DEAD_MOUNT):
                 # A soft mount reports a dead server as an error, such as "Host is down".
                 raise ProgramTimedOut(str(failure)) from None
-        # The server has replaced the exported directory. Programs can't use the old one any more, so remount.
         self._unmount(mount.path, "--lazy")
         self._mount(mount)
         return self._stat(mount)
@@ -240,7 +255,9 @@ class Mounts:
         options = ("-o", mount.options) if mount.options else ()
         command = (mount.program, mount.source, str(mount.path), *options)
         try:
-            if mount.has_password:
+            if mount.invocation is not None:
+                self._invoke(mount.invocation())
+            elif mount.has_password:
                 # mount.cifs(8) reads the password from stdin, and would not strip a newline.
                 self._run(command, MOUNT_DEADLINE_S, self._password(mount.storage), {"PASSWD_FD": "0"})
             else:
@@ -252,6 +269,15 @@ class Mounts:
             if mount.has_password:
                 error.args = (without_secrets(str(error), [self._password(mount.storage)]),)
             raise
+
+    def _invoke(self, invocation: Invocation) -> None:
+        try:
+            self._run(invocation.command, MOUNT_DEADLINE_S, invocation.stdin, invocation.environment)
+        except ProgramFailed as failure:
+            reason = re.sub(
+                r"^\d{4}-\S+ \w+ +-?\d+ ", "", str(failure)
+            )  # the time and thread of a log's line
+            raise ProgramFailed(f"{reason}; {invocation.advice}") from None
 
     def _unmount(self, path: Path, *options: str) -> None:
         if self._find(path) is not None:

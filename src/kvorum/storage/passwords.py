@@ -13,7 +13,7 @@ _FILES = {
     # The .cred file is an older location, which is read as a fallback. It may also have a line username=….
     "password": ("priv/storage/{name}.pw", "priv/{name}.cred"),
     "server-password": ("priv/storage/{name}.login",),
-    "keyring": ("priv/ceph/{name}.keyring",),
+    "keyring": ("priv/ceph/{name}.keyring", "priv/ceph/{name}.secret"),
 }
 SECRETS = tuple(_FILES)
 """The settings that are secrets."""
@@ -41,7 +41,7 @@ def put_password(
     """Returns the store operations that save a secret of a storage. See ``Secret.bare``."""
     prefix = "" if bare and not password.startswith("password=") else "password="
     text = f"{password.rstrip()}\n" if setting == "keyring" else f"{prefix}{password}\n"
-    return [Write.of(_paths(storage, setting)[0], text)]
+    return [Write.of(_paths(storage, setting)[-1 if bare and setting == "keyring" else 0], text)]
 
 
 def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation]:
@@ -51,6 +51,14 @@ def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation
     """
     paths = (path for setting in settings for path in _paths(storage, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
+
+
+def replace_passwords(
+    store: Store, storage: str, settings: list[str], new: list[Operation]
+) -> list[Operation]:
+    """Returns ``new`` from ``put_password``, and the removal of all other files of these settings."""
+    written = [Delete(each.path) for each in new if isinstance(each, Write)]
+    return [*(each for each in drop_passwords(store, storage, *settings) if each not in written), *new]
 
 
 def _paths(storage: str, setting: str) -> list[str]:

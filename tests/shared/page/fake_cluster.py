@@ -56,7 +56,11 @@ def resource_rows(world: World) -> list[Json]:
             row["hastate"] = state
     for name, available in world.storages.items():
         row = {"id": f"storage/pve/{name}", "type": "storage", "node": "pve", "storage": name}
-        row |= {"plugintype": "dir", "content": "images,iso,import,vztmpl", "shared": 0}
+        row |= {
+            "plugintype": "cephfs" if name == "cephfs" else "dir",
+            "content": "images,iso,import,vztmpl",
+            "shared": 0,
+        }
         row |= {"status": "available" if available else "unknown"}
         rows.append(row | ({"disk": 30 * GIB, "maxdisk": 100 * GIB} if available else {}))
     for name in world.backups_elsewhere:

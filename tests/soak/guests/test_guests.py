@@ -48,7 +48,10 @@ def test_an_invalid_line_is_reported_with_the_allowed_values(
     [
         ("dir: broken\n\tpath\n", ["storage.cfg line", "'path'"]),
         ("dir: broken\n\tpath /mnt/x\n\tpaht /y\n", ["storage.cfg line", "'paht'", "'path'"]),
-        ("dri: broken\n\tpath /mnt/x\n", ["storage.cfg line", "'dri'", "supported: btrfs, cifs, dir, "]),
+        (
+            "dri: broken\n\tpath /mnt/x\n",
+            ["storage.cfg line", "'dri'", "supported: btrfs, cephfs, cifs, dir, "],
+        ),
     ],
 )
 def test_an_invalid_storage_is_reported_and_the_others_work(

@@ -364,6 +364,18 @@ def test_a_ceph_pool_is_added_with_a_pasted_keyring(page: Page, server: Any) -> 
     }
 
 
+def test_a_ceph_storage_shows_the_health_of_its_cluster(page: Page, server: Any) -> None:
+    checks = {"OSD_DOWN": {"summary": {"message": "1 osds down"}}, "ACCEPTED": {"muted": 1}}
+    answer = {"data": {"health": {"status": "HEALTH_WARN", "checks": checks}}}
+    page.route(re.compile("/ceph/status"), lambda route: route.fulfill(json=answer))
+    server.world.storages = {"cephfs": True}
+    page.reload()
+    go_to(page, "#/storage/pve/cephfs")
+    panel = page.get_by_role("region", name="Ceph", exact=True)
+    expect(panel).to_contain_text("Ceph has warnings.1 osds down (OSD_DOWN)")
+    expect(panel).not_to_contain_text("ACCEPTED")
+
+
 def test_a_new_kind_gets_its_dialogs_from_its_declaration(
     open_page: Any, logged_in: Any, server: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,7 +64,13 @@ def ceph_pool() -> Iterator[tuple[Ceph, str]]:
         yield ceph, ceph.new_pool()
 
 
-@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if issubclass(kind, DiskStorage)))
+@pytest.fixture(
+    params=sorted(
+        name
+        for name, kind in KINDS.items()
+        if issubclass(kind, DiskStorage) and "images" in kind.supported_content
+    )
+)
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
 

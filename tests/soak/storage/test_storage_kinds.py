@@ -68,7 +68,7 @@ def test_each_kind_reports_its_size_and_an_unusable_storage_the_reason(kinds: Cl
         (("zfspool", "wrong", "--pool", "tank", "--content", "iso"), "a zfspool storage can't store 'iso'"),
         (
             ("zfs-pool", "wrong"),
-            "btrfs, cifs, dir, esxi, iscsi, lvm, lvmthin, nfs, pbs, rbd, restic, zfspool",
+            "btrfs, cephfs, cifs, dir, esxi, iscsi, lvm, lvmthin, nfs, pbs, rbd, restic, zfspool",
         ),
     ],
 )

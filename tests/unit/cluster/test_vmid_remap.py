@@ -170,11 +170,11 @@ async def test_all_obstacles_are_reported_and_nothing_is_done(node: Node) -> Non
     (node.images / "100/base-100-disk-1.raw").write_text("a template's")
     file = node.store.read("storage.cfg")
     assert file is not None
-    await node.store.write("storage.cfg", file.text + "\ncephfs: far\n\tpath /mnt/far\n\tcontent images\n")
+    await node.store.write("storage.cfg", file.text + "\nglusterfs: far\n\tpath /mnt/far\n\tcontent images\n")
     guests = {"100": GUEST + "scsi7: far:100/vm-100-disk-0.raw\n"}
     with pytest.raises(Conflict) as refused:
         await draft(node.storages, guests, ("100",))
-    assert "type 'cephfs', which is not supported" in str(refused.value)
+    assert "type 'glusterfs', which is not supported" in str(refused.value)
     assert "base-100-disk-1.raw' is the disk of a template" in str(refused.value)
 
 

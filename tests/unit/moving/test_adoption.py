@@ -110,11 +110,12 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
         "nodes/n1/lxc/200.conf", "nodes/n1/qemu-server/100.conf", "nodes/n1/qemu-server/101.conf",
     ]  # fmt: skip
     assert "machine.layout: pve" in new.text("nodes/n1/qemu-server/100.conf")
-    assert list(new.entries("storage.cfg")) == ["local", "local-lvm", "nas", "ceph", "vault"]
+    assert list(new.entries("storage.cfg")) == ["local", "local-lvm", "nas", "ceph", "isos", "vault"]
+    assert new.entries("storage.cfg")["isos"]["monhost"] == "192.0.2.11 192.0.2.12"
     assert new.entries("storage.cfg")["ceph"]["monhost"] == "192.0.2.11 192.0.2.12"
     secrets = {path for path, text in new.files().items() if "secret-of" in text}
     assert secrets == {
-        "priv/acme/default",
+        "priv/acme/default", "priv/ceph/isos.secret",
         "priv/storage/nas.pw", "priv/ceph/ceph.keyring", "priv/realm/corp.pw", "priv/notifications.cfg",
     }  # fmt: skip
     assert new.text("mapping/usb.cfg") == "stick\n\tmap id=1a86:55d4,node=n1\n"

@@ -103,7 +103,7 @@ def test_it_lists_what_is_lost_and_what_will_not_work(tmp_path: Path) -> None:
         ),
         WONT_START: (
             "'ivshmem'", "'arch: aarch64'", "'local:iso/debian.iso'", "VM 104 (edited): 'scsi1: snapshot=on'",
-            "type cephfs", "can't use storage 'files'",
+            "type glusterfs", "can't use storage 'files'",
             "SDN",
         ),
         BEFORE: ("(vm103) is hibernated", "(vm100) is running", "partition manually", "on pve2"),

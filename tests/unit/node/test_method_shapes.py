@@ -68,6 +68,7 @@ A join token replaces both the fingerprint and the password. A join without a fi
 error shows the fingerprint for the administrator to compare.
 """
 BEYOND = {
+    ("GET", "/nodes/{node}/ceph/status"): {"kvorum-storage"},
     ("PUT", "/cluster/options"): {"api-quirks", "templates"},
     ("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}"): {"force"},
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},

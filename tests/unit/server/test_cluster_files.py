@@ -76,6 +76,7 @@ priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
+priv/ceph/{name}.secret
 mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
 firewall/consent firewall/trial.json
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf

@@ -113,7 +113,7 @@ async def test_an_unusable_key_is_refused_and_not_repeated(world, server, change
 
 
 async def test_a_key_never_reaches_the_settings_of_another_kind(world):
-    await world.store.write("storage.cfg", "cephfs: files\n\tcontent iso\n")
+    await world.store.write("storage.cfg", "glusterfs: files\n\tcontent iso\n")
     with pytest.raises(ParameterError, match="only a pbs storage"):
         await ask(world, "PUT", "/storage/files", {"encryption-key": key_file(A)})
 

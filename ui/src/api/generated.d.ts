@@ -357,6 +357,17 @@ export interface Answers {
   "POST /cluster/bulk-action/guest/start": { data: string };
   "POST /cluster/bulk-action/guest/suspend": { data: string };
   "GET /cluster/ceph": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/ceph/status": {
+    data: {
+      fsid?: string;
+      health?: {
+        status: string;
+        checks: {
+          [key: string]: { severity: string; summary: { message: string }; muted?: 0 | 1 };
+        };
+      };
+    };
+  };
   "GET /cluster/config": { data: Array<{ name: string }> };
   "POST /cluster/config": { data: string };
   "GET /cluster/config/apiversion": { data: number };
@@ -2505,6 +2516,17 @@ export interface Answers {
   "GET /nodes/{}/capabilities/qemu/cpu": { data: Array<{ name: string; vendor: string; custom: 0 | 1 }> };
   "GET /nodes/{}/capabilities/qemu/machines": { data: Array<{ id: string; type: string; version: string }> };
   "GET /nodes/{}/ceph": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/ceph/status": {
+    data: {
+      fsid?: string;
+      health?: {
+        status: string;
+        checks: {
+          [key: string]: { severity: string; summary: { message: string }; muted?: 0 | 1 };
+        };
+      };
+    };
+  };
   "GET /nodes/{}/certificates": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/certificates/acme": { data: Array<{ name: string; subdir: string }> };
   "DELETE /nodes/{}/certificates/acme/certificate": { data: string };
@@ -3781,14 +3803,17 @@ export interface Answers {
       maxfiles?: number | string;
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;
-      server?: string;
+      monhost?: string;
       username?: string;
+      "fs-name"?: string;
+      subdir?: string;
+      fuse?: 0 | 1;
+      options?: string;
+      shared?: 0 | 1;
+      server?: string;
       domain?: string;
       share?: string;
       smbversion?: string;
-      subdir?: string;
-      options?: string;
-      shared?: 0 | 1;
       "snapshot-as-volume-chain"?: 0 | 1;
       fingerprint?: string;
       "skip-cert-verification"?: 0 | 1;
@@ -3807,7 +3832,6 @@ export interface Answers {
       namespace?: string;
       "encryption-key"?: string;
       "master-pubkey"?: string;
-      monhost?: string;
       pool?: string;
       "data-pool"?: string;
       krbd?: 0 | 1;
@@ -3815,7 +3839,6 @@ export interface Answers {
       sparse?: 0 | 1;
       blocksize?: string;
       mountpoint?: string;
-      fuse?: 0 | 1;
       nowritecache?: 0 | 1;
       storage: string;
       type: string;
@@ -3850,14 +3873,17 @@ export interface Answers {
       maxfiles?: number | string;
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;
-      server?: string;
+      monhost?: string;
       username?: string;
+      "fs-name"?: string;
+      subdir?: string;
+      fuse?: 0 | 1;
+      options?: string;
+      shared?: 0 | 1;
+      server?: string;
       domain?: string;
       share?: string;
       smbversion?: string;
-      subdir?: string;
-      options?: string;
-      shared?: 0 | 1;
       "snapshot-as-volume-chain"?: 0 | 1;
       fingerprint?: string;
       "skip-cert-verification"?: 0 | 1;
@@ -3876,7 +3902,6 @@ export interface Answers {
       namespace?: string;
       "encryption-key"?: string;
       "master-pubkey"?: string;
-      monhost?: string;
       pool?: string;
       "data-pool"?: string;
       krbd?: 0 | 1;
@@ -3884,7 +3909,6 @@ export interface Answers {
       sparse?: 0 | 1;
       blocksize?: string;
       mountpoint?: string;
-      fuse?: 0 | 1;
       nowritecache?: 0 | 1;
       storage: string;
       type: string;

@@ -12,6 +12,14 @@ import { nodePath, storagePath } from "./paths";
 export const useContent = (node: string, storage: string) =>
   useLive(["volumes", node, storage], `${storagePath(node, storage)}/content`);
 
+/** Returns the status of the Ceph cluster behind a storage. */
+export const useCephStatus = (node: string, storage: string) =>
+  useLive(["ceph", node, storage], `${nodePath(node)}/ceph/status`, {
+    parameters: { "kvorum-storage": storage },
+    missing: null,
+    polled: true,
+  });
+
 /** The answer of GET /nodes/N/query-url-metadata. The size is in bytes. */
 export type UrlMetadata = Answer<"/nodes/{}/query-url-metadata">;
 

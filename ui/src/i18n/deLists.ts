@@ -26,7 +26,7 @@ export const deLists: Shape<typeof enLists> = {
       updates: "upgrade patches apt aktualisieren",
       cluster: "herunterfahren beitreten quorum stimmen qdevice witness links corosync",
       storage:
-        "speicher datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph rbd verzeichnis restic s3 pbs vorlagen esxi vmware",
+        "speicher datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd verzeichnis restic s3 pbs vorlagen esxi vmware",
       coverage: "absicherung schutz lücken gelöscht wiederherstellen restore",
       backups: "backup jobs zeitplan aufbewahrung vzdump",
       replication: "replikat drbd spiegel",

@@ -168,6 +168,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Ohne das Paket {package} fehlt {iface} nach dem nächsten Start von {node}.|Führen Sie dort „apt install {package}“ aus.",
     "no-watchdog":
       "Knoten {node} hat keinen nutzbaren Watchdog. VMs unter HA laufen dort nicht.|{reason} „ha-manager watchdog-list“ zeigt die Geräte.",
+    "cluster-too-large":
+      "Der Cluster hat {count} Knoten, Kvorum unterstützt {supported}. Jeder weitere Knoten verlängert die Pause nach dem Ausfall eines Knotens.|Bilden Sie mit weiteren Knoten einen zweiten Cluster.",
+    "heartbeat-port-closed":
+      "Manche Heartbeats von HA kommen nur über Corosync an, nicht über den UDP-Port 5414. Ein Failover dauert länger, und ein Ausfall von Corosync kann Knoten zurücksetzen.|Lassen Sie den UDP-Port 5414 und IP-Fragmente zwischen allen Knoten zu.",
     "slow-watchdog":
       "Fällt {node} aus, wartet HA {seconds} s, bevor es seine VMs anderswo startet.|{reason} „ha-manager watchdog-list“ zeigt die Geräte.",
     "no-time-service":
@@ -313,6 +317,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Der Storage {storage} hat verschlüsselte Backups, aber keinen Schlüssel. Seine neuen Backups sind deshalb nicht verschlüsselt.|Führen Sie „pvesm set {storage} --encryption-key FILE“ aus. Die Schlüssel, die dieser Cluster benutzt hat, liegen in /etc/pve/priv/storage/old-keys.",
     "sandbox-unavailable":
       "Knoten {node} liest Festplatten von Gästen und importierte Dateien ohne Sandbox.|Betreiben Sie Kvorum als root mit der Capability CAP_SYS_ADMIN, oder geben Sie ihm nur Dateien, denen Sie vertrauen.",
+    "ceph-health":
+      "Der Ceph-Cluster des Storage {storage} meldet {checks}.|Führen Sie auf einem Ceph-Server „ceph health detail“ aus. Mit „ceph health mute CODE“ nehmen Sie eine Warnung hin.",
     "ceph-pool-filling":
       "Der Ceph-Pool des Storage {storage} ist zu {percent} % voll; ein voller Pool hält seine VMs an.|Löschen Sie Snapshots, trimmen Sie die Festplatten der Gäste oder geben Sie dem Pool mehr Platz.",
     "ceph-key-shared":

@@ -3,6 +3,11 @@ import type { Shape } from "./en";
 import type { enStorage } from "./enStorage";
 
 export const deStorage: Shape<typeof enStorage> = {
+  cephHealth: {
+    success: "Ceph ist in Ordnung.",
+    warning: "Ceph meldet Warnungen.",
+    danger: "Ceph meldet Fehler.",
+  },
   files: {
     title: "Inhalt",
     none: "Dieser Storage ist leer.",

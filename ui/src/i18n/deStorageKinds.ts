@@ -116,6 +116,13 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   Monitors: "Monitore",
   "The addresses of Ceph's monitors, separated by spaces.":
     "Die Adressen der Ceph-Monitore, durch Leerzeichen getrennt.",
+  "File system": "Dateisystem",
+  "The name of the file system. Leave it out for Ceph's default one.":
+    "Der Name des Dateisystems. Ohne Angabe gilt das Standard-Dateisystem von Ceph.",
+  "Use only this directory of the file system.": "Nur dieses Verzeichnis des Dateisystems verwenden.",
+  "Use ceph-fuse": "ceph-fuse verwenden",
+  "Mount with ceph-fuse instead of the kernel's client.":
+    "Mit ceph-fuse statt mit dem Client des Kernels einhängen.",
   "The Ceph pool.": "Der Pool in Ceph.",
   "The user without 'client.'.": "Der Benutzer ohne „client.“.",
   "The user's keyring, as 'ceph auth get' prints it. A command takes the file's name.":

@@ -26,7 +26,7 @@ export const enLists = {
       updates: "upgrade patches apt rolling",
       cluster: "shutdown join quorum votes qdevice witness links corosync",
       storage:
-        "datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph rbd directory restic s3 pbs templates esxi vmware",
+        "datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd directory restic s3 pbs templates esxi vmware",
       coverage: "protection gaps deleted restore",
       backups: "jobs schedule retention vzdump",
       replication: "replica drbd mirror",

@@ -1,5 +1,6 @@
 /** A storage's content, in English. */
 export const enStorage = {
+  cephHealth: { success: "Ceph is healthy.", warning: "Ceph has warnings.", danger: "Ceph has errors." },
   files: {
     title: "Content",
     none: "This storage is empty.",

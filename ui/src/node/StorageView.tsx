@@ -2,6 +2,7 @@
 
 import { Alert } from "@patternfly/react-core";
 import { storagePath } from "../api/paths";
+import { useRights } from "../api/rights";
 import { Graphs } from "../graphs/Graphs";
 import { useText } from "../i18n/text";
 import { ProblemsOf } from "../problems/ProblemsPanel";
@@ -12,6 +13,7 @@ import { StateText, StorageIcon } from "../tree/icons";
 import type { Cluster, Storage } from "../tree/model";
 import { contentLabels } from "./StoragesTable";
 
+const CephHealth = laterView(async () => (await import("../storage/CephHealth")).default);
 const Content = laterView(async () => (await import("../storage/Content")).default);
 
 export function StorageView({ storage, cluster }: { storage: Storage; cluster: Cluster }) {
@@ -19,6 +21,10 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
   const { nodes } = cluster;
   const { name, node, available, resource } = storage;
   const path = storagePath(node, name);
+  const hasRight = useRights();
+  const showsCeph =
+    ["rbd", "cephfs"].includes(resource.plugintype ?? "") &&
+    ["Sys.Audit", "Datastore.Audit"].some((right) => hasRight("/", right));
   const state = available ? "available" : "unknown";
   const nodesWithStorage = nodes.filter((member) => member.storages.some((other) => other.name === name));
   return (
@@ -66,6 +72,7 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
             ]}
           />
         </Panel>
+        {showsCeph && <CephHealth node={node} storage={name} />}
         {available && <Content key={`${node}/${name}`} storage={storage} cluster={cluster} />}
         {available && <Graphs key={path} kind="storage" path={path} />}
       </div>

@@ -222,6 +222,8 @@ def _location(entry: StorageEntry) -> str:
     if "server" in options:  # the path of a network storage is only its mount point
         folder = options.get("export") or options.get("share", "") + options.get("subdir", "")
         location = f"{options['server']}:{folder}"
+    elif entry.type == "cephfs":
+        location = f"{options.get('monhost', '')}:{options.get('fs-name', '')}{options.get('subdir', '/')}"
     else:
         group = "/".join(options[key] for key in ("vgname", "thinpool") if key in options)
         location = entry.path or options.get("pool") or group

@@ -51,20 +51,6 @@ _NO_DAEMONS: Row = {"mds": {}, "mgr": {}, "mon": {}, "node": {}, "osd": []}
 
 _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], ...] = (
     (
-        "/cluster/ceph/status",
-        NoParameters,
-        _CEPH,
-        {},
-        "Get an empty Ceph status of the cluster. Kvorum does not manage Ceph.",
-    ),
-    (
-        "/nodes/{node}/ceph/status",
-        NodePath,
-        _CEPH,
-        {},
-        "Get an empty Ceph status of a node. Kvorum does not manage Ceph.",
-    ),
-    (
         "/cluster/ceph/metadata",
         CephScope,
         _CEPH,

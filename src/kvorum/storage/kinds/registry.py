@@ -28,6 +28,7 @@ class _Kinds(UserDict[str, Any]):
 
 _KINDS = _Kinds(
     btrfs="btrfs.storage:BtrfsStorage",
+    cephfs="cephfs.storage:CephFsStorage",
     cifs="cifs.storage:CifsStorage",
     dir="directory.storage:DirectoryStorage",
     esxi="esxi.storage:EsxiStorage",

@@ -54,7 +54,7 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
-from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password
+from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password, replace_passwords
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
 from kvorum.store.node_versions import check_peers
@@ -72,7 +72,7 @@ Each kind of storage can declare further such settings (``Setting.fixed``).
 """
 _SETTINGS = all_settings()
 BOOLEANS = frozenset({"disable"}).union(setting.key for setting in _SETTINGS if setting.type is bool)
-OTHER_BOOLEANS = ("fuse", "krbd", "nowritecache")
+OTHER_BOOLEANS = ("krbd", "nowritecache")
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
 NUMBERS = frozenset({"port"}).union(setting.key for setting in _SETTINGS if setting.type is int)
 """The settings that the API returns as integers."""
@@ -375,7 +375,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
         raise _missing_password_error(entry)
     new_secrets = _secret_operations(entry, p.secrets())
-    dropped_secrets = [key for key in SECRETS if key in delete]
+    dropped_secrets = [key for key in SECRETS if key in (*delete, *p.secrets())]
     kept = [
         key
         for key in SECRETS
@@ -387,7 +387,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         change,
         who=ctx.identity.name,
         digest=p.digest or "",
-        extra_operations=lambda: [*drop_passwords(ctx.store, p.storage, *dropped_secrets), *new_secrets],
+        extra_operations=lambda: replace_passwords(ctx.store, p.storage, dropped_secrets, new_secrets),
         extra_edit=keys.apply,
     )
     ctx.warnings.extend((*ignored_settings(changes, _SETTINGS).values(), *keys.warnings))

@@ -39,7 +39,7 @@ _STORE = Path(__file__).parents[2] / "memory_store.py"
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
     "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on "
-    "modprobe.blacklist=kvm_amd,kvm_intel"
+    "modprobe.blacklist=kvm_amd,kvm_intel no_timer_check"
 )
 
 

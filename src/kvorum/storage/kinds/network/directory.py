@@ -1,4 +1,4 @@
-"""Defines the base class of NFS and SMB storages, which access their files only through worker processes.
+"""Defines the base class of NFS, SMB and CephFS storages, which access files only in worker processes.
 
 Volume names, formats and settings are the same as in ``DirectoryStorage``. Each method that accesses a file
 first checks that the server answers, and then runs in a worker process (see ``worker``). If the server stops

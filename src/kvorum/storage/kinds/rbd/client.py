@@ -38,6 +38,7 @@ class Client:
     storage: str
     user: str
     pool: str
+    """Empty for a connection to the monitors alone."""
     namespace: str
     monhost: str
     """The storage's setting."""
@@ -103,21 +104,19 @@ class Client:
         user, volume = f"client.{self.user}", f"{self.storage}:{image}"
         is_denied = code in (errno.EACCES, errno.EPERM)
         if step == "import":
+            packages = PACKAGES if self.pool else "ceph-common"
             return ProgramMissing(
-                f"storage '{self.storage}' needs Ceph's libraries; run 'apt install {PACKAGES}' on this node"
-            ).because(ErrorCode.PACKAGE_MISSING, package=PACKAGES)
+                f"storage '{self.storage}' needs Ceph's libraries; run 'apt install {packages}' on this node"
+            ).because(ErrorCode.PACKAGE_MISSING, package=packages)
         if step == "connect" and is_denied:
             return self._unavailable(f"Ceph refuses the key of {user}; check 'username' and 'keyring'")
         if step == "connect":
-            return self._unavailable(
-                f"no Ceph monitor answers at {self.options.get('mon_host')}; check 'monhost', the network, "
-                "and whether most monitors run"
-            )
+            return self._no_monitor()
         if code == errno.ETIMEDOUT:
             return self._silence()
         if step == "pool" and code == errno.ENOENT:
             return self._unavailable(f"Ceph has no pool '{self.pool}'; 'ceph osd pool ls' lists the pools")
-        if is_denied:
+        if is_denied and self.pool:
             return self._unavailable(
                 f"{user} may not use pool '{self.pool}', or a disk's data pool; its 'mon' rights need "
                 "'profile rbd', and its 'osd' rights 'profile rbd pool=POOL' for each pool"
@@ -131,7 +130,15 @@ class Client:
         failure = ImageExists if code == errno.EEXIST else StorageError
         return failure(f"'{volume}': {text}" if image else f"storage '{self.storage}': {text}")
 
+    def _no_monitor(self) -> StorageError:
+        return self._unavailable(
+            f"no Ceph monitor answers at {self.options.get('mon_host')}; check 'monhost', the network, "
+            "and whether most monitors run"
+        )
+
     def _silence(self) -> StorageError:
+        if not self.pool:
+            return self._no_monitor()
         # The OSDs don't answer a user that has no rights for any pool.
         return self._unavailable(
             f"Ceph pool '{self.pool}' does not answer; check 'ceph status', the network to the OSDs, and "

@@ -3,14 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.model import StorageStatus
 
 WARNING_PERCENT, ERROR_PERCENT = 80, 95
-DEADLINE_S = 20.0
+DEADLINE_S = 15.0
 _FRAGILE = ("MON_DOWN", "OSD_DOWN", "PG_AVAILABILITY", "PG_DEGRADED", "PG_DAMAGED", "OBJECT_UNFOUND")
 """Ceph's health checks during which the loss of a further server may stall the pool."""
+
+
+def raised(status: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the message of each health check in ``ceph status`` that is not muted, by its code."""
+    checks = status["health"]["checks"]
+    return {code: one["summary"]["message"] for code, one in checks.items() if not one.get("muted")}
+
+
+def health_problem(storage: str, status: Mapping[str, Any]) -> Problem | None:
+    """Returns the problem of an unhealthy cluster. It has only codes, because the messages keep changing."""
+    if not (checks := ", ".join(sorted(raised(status)))):
+        return None
+    return Problem(
+        code="ceph-health",
+        severity=Severity.ERROR if status["health"]["status"] == "HEALTH_ERR" else Severity.WARNING,
+        object=Object.storage(storage),
+        message=f"The Ceph cluster of storage {storage} reports {checks}.",
+        remedy="Run 'ceph health detail' on a Ceph server. 'ceph health mute CODE' accepts a warning.",
+        values={"storage": storage, "checks": checks},
+    )
 
 
 def fragility(checks: Mapping[str, str]) -> str:

@@ -38,12 +38,12 @@ from kvorum.storage.images.protocol import RbdAddress
 from kvorum.storage.kind import NodeResources, OnReserve, Probes, ignore_reservation
 from kvorum.storage.kinds.rbd import client, exports, health, settings
 from kvorum.storage.kinds.rbd.client import Client, ImageExists
+from kvorum.storage.kinds.rbd.connection import KEYRING, MONHOST, USERNAME, OnCeph, connection_error
 from kvorum.storage.kinds.rbd.worker import BASE
 from kvorum.storage.model import (
     DISCARD,
     Capabilities,
     InvalidSetting,
-    Secret,
     Setting,
     SnapshotBy,
     Source,
@@ -63,30 +63,21 @@ _CLAIMS = ThreadPoolExecutor(4, "ceph")
 """Creates images. A silent cluster must not occupy the threads that all other work shares."""
 
 
-class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
+class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones, OnCeph):
     """A pool, or a namespace in a pool."""
 
     type = "rbd"
     check_name = "ceph-pools"
-    cluster_noun = "Ceph cluster"
     supported_content = ("images", "rootdir")
     default_content = "images"
     command_deadline_s = client.DEADLINE_S
     title = "Ceph RBD"
     place = "{pool}"
-    secrets = (
-        Secret(
-            "keyring", "The user's keyring, as 'ceph auth get' prints it. A command takes the file's name.",
-            "Keyring", multiline=True,
-        ),
-    )  # fmt: skip
+    secrets = (KEYRING,)
     settings = (
-        Setting(
-            "monhost", label="Monitors", description="The addresses of Ceph's monitors, separated by spaces.",
-            example="192.0.2.20 192.0.2.21 192.0.2.22",
-        ),
+        MONHOST,
         Setting("pool", fixed=True, label="Pool", description="The Ceph pool.", default="rbd"),
-        Setting("username", label="User name", description="The user without 'client.'.", default="admin"),
+        USERNAME,
         Setting(
             "namespace", fixed=True, label="Namespace", advanced=True,
             description="A namespace that exists in the pool.",
@@ -105,12 +96,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
-        try:
-            settings.monitors(entry.options.get("monhost", ""))
-        except ValueError as error:
-            return InvalidSetting("monhost", str(error), "host names or IP addresses, with optional ports")
-        keys = (key for key in ("pool", "username", "namespace", "data-pool") if key in entry.options)
-        return next(filter(None, (settings.name_error(key, entry.options[key]) for key in keys)), None)
+        return connection_error(entry, "pool", "username", "namespace", "data-pool")
 
     @classmethod
     def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
@@ -133,7 +119,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     def __init__(self, entry: StorageEntry, resources: NodeResources) -> None:
         super().__init__(entry)
         self._resources, self._is_saved = resources, True
-        self._user, self._pool = entry.options.get("username", "admin"), entry.options.get("pool", "rbd")
+        self._pool = entry.options.get("pool", "rbd")
         self._namespace = entry.options.get("namespace", "")
         self._data_pool = entry.options.get("data-pool", "")
         self._folder = resources.guests_dir / "ceph" / settings.cluster_name(entry.options.get("monhost", ""))
@@ -150,23 +136,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
     @property
     def client(self) -> Client:
         """The way to the pool, with the current key. Raises ``StorageError``."""
-        monhost, text_of = self.entry.options.get("monhost", ""), self._resources.text_of
-        own = settings.options_in(text_of(settings.OWN_CONF.format(name=self.id)), self._user)
-        own.pop("mon_host", None)  # the name of this cluster's folder would not show it
-        options = {
-            "client_mount_timeout": str(client.CONNECT_DEADLINE_S),
-            **settings.options_in("" if monhost else text_of(settings.CLUSTER_CONF), self._user),
-            **own,
-            **({"mon_host": ",".join(settings.monitors(monhost))} if monhost else {}),
-            "keyring": "", "admin_socket": "", "log_file": "",
-        }  # fmt: skip
-        if not options.get("mon_host"):
-            raise StorageError(f"storage '{self.id}' needs the addresses of Ceph's monitors; set 'monhost'")
-        if keyring := self._resources.password(self.id, "keyring"):
-            options["key"] = settings.key_in(keyring, self._user)
-        elif options.get("auth_client_required") != "none":
-            raise StorageError(f"storage '{self.id}' needs the key of client.{self._user}; set 'keyring'")
-        return Client(self.id, self._user, self._pool, self._namespace, monhost, options)
+        return self._connection(self._pool, self._namespace)
 
     def path(self, volume: VolumeId) -> Path:
         return self._address(volume).path
@@ -192,9 +162,6 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones):
         with contextlib.suppress(StorageError):
             found += health.key_type_problems(node, self.id, await self.guests_with_shared_key())
         return found
-
-    async def fragility(self) -> str:
-        return health.fragility(await self.client.call("health", deadline_s=health.DEADLINE_S))
 
     def status_blocking(self) -> StorageStatus:
         self._write_own_conf()

@@ -40,14 +40,32 @@ class Refused(Exception):
     """The request can't be carried out. The arguments are an errno and a text."""
 
 
-class Pool:
+class Monitors:
+    """A connection without a pool. Each public method is an operation."""
+
+    def __init__(self, cluster: Any) -> None:
+        self._cluster = cluster
+        self.cluster_id: str = cluster.get_fsid()
+
+    def cluster_status(self) -> object:
+        return json.loads(self._command("status"))
+
+    def _command(self, prefix: str, **arguments: object) -> bytes:
+        request = json.dumps({"prefix": prefix, "format": "json", **arguments})
+        code, output, text = self._cluster.mon_command(request, b"")
+        if code:
+            raise Refused(-code, f"'ceph {prefix}' failed: {text or os.strerror(-code)}")
+        return bytes(output)
+
+
+class Pool(Monitors):
     """A connection to a pool. Each public method is an operation."""
 
     def __init__(self, cluster: Any, pool: str, namespace: str) -> None:
         import rbd
 
-        self._cluster, self._name, self._namespace, self._rbd = cluster, pool, namespace, rbd
-        self.cluster_id: str = cluster.get_fsid()
+        super().__init__(cluster)
+        self._name, self._namespace, self._rbd = pool, namespace, rbd
         self._io = cluster.open_ioctx(pool)
         self._io.set_osdmap_full_try()  # in a full pool, deletions work, and other writes fail at once
         if namespace and not rbd.RBD().namespace_exists(self._io, namespace):
@@ -70,11 +88,6 @@ class Pool:
         """Returns whether this user may create keys."""
         request = json.dumps({"prefix": "auth get", "entity": KEY_PREFIX})
         return bool(self._cluster.mon_command(request, b"")[0] != -errno.EACCES)
-
-    def health(self) -> dict[str, str]:
-        """Returns the message of each of Ceph's health checks that is raised and not muted, by its code."""
-        checks = json.loads(self._command("health"))["checks"]
-        return {code: one["summary"]["message"] for code, one in checks.items() if not one.get("muted")}
 
     def names(self) -> list[str]:
         return list(self._rbd.RBD().list(self._io))
@@ -264,13 +277,6 @@ class Pool:
     def _image(self, name: str, *, write: bool = False) -> Any:
         return self._rbd.Image(self._io, name, read_only=not write)
 
-    def _command(self, prefix: str, **arguments: object) -> bytes:
-        request = json.dumps({"prefix": prefix, "format": "json", **arguments})
-        code, output, text = self._cluster.mon_command(request, b"")
-        if code:
-            raise Refused(-code, f"'ceph {prefix}' failed: {text or os.strerror(-code)}")
-        return bytes(output)
-
     def _summary(self, name: str) -> dict[str, object] | None:
         try:
             with self._image(name) as image:
@@ -400,7 +406,7 @@ class Session:
     """Connects for the first request. All later requests name the same connection."""
 
     def __init__(self) -> None:
-        self._pool: Pool | None = None
+        self._pool: Monitors | None = None
         self._step = "import"
 
     def answer(self, request: dict[str, Any]) -> dict[str, object]:
@@ -418,7 +424,7 @@ class Session:
                 "text": str(error),
             }
 
-    def _connect(self, request: dict[str, Any]) -> Pool:
+    def _connect(self, request: dict[str, Any]) -> Monitors:
         import rados
         import rbd  # noqa: F401
 
@@ -429,7 +435,7 @@ class Session:
                 cluster.conf_set(name, value)
         cluster.connect()
         self._step = "pool"
-        return Pool(cluster, request["pool"], request["namespace"])
+        return Pool(cluster, request["pool"], request["namespace"]) if request["pool"] else Monitors(cluster)
 
 
 def main() -> None:
