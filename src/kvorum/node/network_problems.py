@@ -167,6 +167,8 @@ def _accepts(rule: str, bridge: str) -> bool:
     """Returns whether a rule of iptables lets new connections pass inside of a bridge."""
     if not re.fullmatch(r"-A (?!INPUT |OUTPUT ).* -j ACCEPT", rule):
         return False
+    if re.search(r" -p | --(ct)?state (?![A-Z,]{0,40}NEW)", rule):  # only for one protocol, or for answers
+        return False
     cards = re.findall(r"(! )?-[io] (\S+)", rule)
     if not cards:
         return "--physdev-is-bridged" in rule or rule in ("-A FORWARD -j ACCEPT", "-A DOCKER-USER -j ACCEPT")

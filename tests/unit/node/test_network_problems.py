@@ -154,6 +154,19 @@ def test_dockers_policy_is_a_problem_until_a_rule_lets_the_guests_pass(rules: st
         assert not list(blocked_bridges("n1", ["vmbr0", "vmbr1v5"], {"iptables": rules}))
 
 
+@pytest.mark.parametrize(
+    ("rule", "count"),
+    [
+        ("ufw-user-input -i vmbr0 -p tcp -m tcp --dport 22", 1),
+        ("DOCKER-USER -i vmbr0 -m conntrack --ctstate RELATED,ESTABLISHED", 1),
+        ("DOCKER-USER -i vmbr0 -m conntrack --ctstate NEW,RELATED,ESTABLISHED", 0),
+    ],
+)
+def test_a_rule_for_one_port_or_for_answers_does_not_hide_dockers_policy(rule: str, count: int) -> None:
+    rules = {"iptables": f"-P FORWARD DROP\n-A {rule} -j ACCEPT"}
+    assert len(list(blocked_bridges("n1", ["vmbr0"], rules))) == count
+
+
 def test_a_node_on_wifi_is_told_what_its_guests_can_do() -> None:
     (problem,) = problems_of("n1", Interfaces.parse(""), ONE, running(CARD), {}, against="wireless")
     assert problem.code == "no-bridge-advised" and "--net0 virtio" in problem.remedy
