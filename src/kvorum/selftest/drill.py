@@ -15,6 +15,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.ha.daemons import records as fencing_records
+from kvorum.ha.daemons.fence_agents import devices_of
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import Context
@@ -197,7 +198,8 @@ class Drill:
     def _judge(self, seen: failure.Sightings, frozen_at: float | None, watchdog: str) -> None:
         add = self._session.add
         if self._moving:
-            add(failure.fencing(Place("fencing", self._node), seen, frozen_at, self._taken_at, watchdog))
+            row = failure.fencing(Place("fencing", self._node), seen, frozen_at, self._taken_at, watchdog)
+            add(*(failure.with_fence_device(row) if devices_of(self._store, self._node) else [row]))
         if seen.back is None:
             add(Place("node", self._node).row("stays-off", seconds=round(RETURN_S)))
         for vm in self._moving:

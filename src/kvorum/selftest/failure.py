@@ -61,6 +61,15 @@ def fencing(
     return place.row("reset", seconds=seen.ran_until - frozen_at, margin=margin, watchdog=watchdog)
 
 
+def with_fence_device(row: Row) -> list[Row]:
+    """Returns the rows for a node that a fence device may have switched off before its watchdog fired."""
+    if row.code not in ("reset", "only-reset"):
+        return [row]
+    place = Place(row.check, row.node)
+    margins = [place.row("was-off", margin=row.values["margin"])] if row.code == "reset" else []
+    return [*margins, place.row("fence-device")]
+
+
 def failover(place: Place, node: str, seconds: float, flushed: int, count: guest.Count) -> Row:
     """Returns the row of a VM that runs again on ``node``."""
     lost = guest.lost(flushed, count.found)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from kvorum.cluster.keys.node_files import local_addresses
-from kvorum.cluster.votes.current import present_shape
+from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import SELFTEST
@@ -18,7 +18,9 @@ from kvorum.core.guest_types import named
 from kvorum.guests.fit import local_disks
 from kvorum.guests.registry import containers
 from kvorum.guests.selftest_ids import is_selftest
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import Mode, vmid_of
+from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
 from kvorum.ha.outlook.node_loss import survivors
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
@@ -59,12 +61,15 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
     if (update := stored.read_usable(store)) and update.state is State.RUNNING:
         return ["An update of the cluster is running, and may reboot another node. Wait for its end."]
     found = []
-    others = survivors(node, (await present_shape(store))[0], ctx.service(Prospects).situation())
+    situation = ctx.service(Prospects).situation()
+    others = survivors(node, (await present_shape(store))[0], situation)
     if not others.quorate:
         found.append(f"The cluster has no quorum without {node}. It needs a third node or a working QDevice.")
     elif others.resets:
         names = ", ".join(each.node for each in others.resets)
         found.append(f"Without {node}, HA would also reset {names}. Run on every node: {ENABLE}")
+    elif situation.armed - {node} and (configuration := configuration_of(store)):
+        found += late_qdevice_warnings(configuration, Timing())
     if node == store.node:
         found.append(f"{node} can't watch its own failure. Start this test on another node.")
     if not has_ha(store):
@@ -89,7 +94,8 @@ async def on_this_node(ctx: Context) -> list[str]:
         found.append(f"Ceph may need {node}: {reason}.")
     for entry in storages.config().entries:
         server = entry.options.get("server") or entry.options.get("portal", "")
-        if server and entry.holds_disks and not entry.disabled and await _is_this_node(server):
+        has_disks = entry.holds_disks or entry.type == "iscsi"  # below LVM, its content is "none"
+        if server and has_disks and not entry.disabled and await _is_this_node(server):
             found.append(f"{node} is the server of storage '{entry.id}'. Choose another node.")
     add(await _only_copies(ctx), f"{node} holds the only copy of {{}}. Replicate or migrate that first.")
     running = {guest.vmid for guest in ctx.service(GuestManager).all_running()}

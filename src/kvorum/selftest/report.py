@@ -79,6 +79,7 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "no-cut": "the node went on running after it fell silent, so this was no power cut",
         "too-soon": "the node was back before HA moved the VM; a longer power cut shows a failover",
         "only-reset": "reset after {seconds} s ({watchdog}), but the margin is unknown without a takeover",
+        "fence-device": "a fence device may have been faster than the watchdog",
         "no-takeover": "HA has moved no test VM",
         "not-back": "the node has not come back",
     },

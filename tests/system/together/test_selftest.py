@@ -9,10 +9,12 @@ from unittest.mock import AsyncMock, Mock
 import msgspec
 import pytest
 from three_nodes import ThreeNodes, until
+from unit.ha.test_ha_checks import cluster
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.features import SELFTEST, NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
@@ -20,6 +22,7 @@ from kvorum.problems.runner import Runner
 from kvorum.selftest import network, obstacles, runs, steps, task, wire
 from kvorum.selftest.agent import Agent
 from kvorum.selftest.sweeper import Sweeper
+from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/cluster/selftest"
 
@@ -60,6 +63,7 @@ async def test_two_nodes_are_tested_beside_an_old_one_and_users_notice_nothing(
     disk = {"vmid": 999990000, "filename": "vm-999990000-disk-0.raw", "size": "1M"}
     orphan = await nodes.call("POST", "/nodes/n2/storage/local/content", disk)
     upid = await nodes.call("POST", PATH)
+    await nodes["n1"].service(TaskRunner).wait(upid, 280)  # it consists of about 40 tasks
     log = (await nodes.wait(upid)).log
     rows: list[dict[str, Any]] = (await nodes.call("GET", PATH))["rows"]
     passed = [row["check"] for row in rows if (row["subject"], row["result"]) == ("local", "passed")]
@@ -93,6 +97,32 @@ async def test_a_drill_is_refused_while_it_would_harm(nodes: ThreeNodes) -> None
         await nodes.call("POST", PATH, user="admin@pve")
     await nodes["n3"].kill()
     assert "Start n3 first" in await refusal(drill="n2")
+
+
+async def test_a_drill_considers_what_else_could_fail(
+    nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def plan() -> str:
+        return str(await nodes.call("GET", f"{PATH}/plan", {"drill": "n2"}))
+
+    await until(lambda: obstacles.has_ha(nodes["n1"].store))
+    await nodes.store.write("ha/fence.cfg", "device: bmc\n\tnode n2\n\tagent fence_absent\n")
+    assert "fence devices (bmc)" in await plan()
+    with monkeypatch.context() as patch:
+        san = Mock(
+            id="san", type="iscsi", options={"portal": "127.0.1.1:3260"}, holds_disks=False, disabled=False
+        )
+        service = Mock(config=lambda: Mock(entries=[san]), all_running=list, running=list)
+        patch.setattr(obstacles, "fragility", AsyncMock(return_value=""))
+        patch.setattr(obstacles, "_only_copies", AsyncMock(return_value=set()))
+        found = await obstacles.on_this_node(Mock(store=nodes.store, service=lambda kind: service))
+        assert "server of storage 'san'" in "".join(found)
+    monkeypatch.setattr(obstacles, "configuration_of", lambda store: cluster(2, "", 10000))
+    assert "resets the other node" not in await plan()
+    await nodes.create(100, "n1")
+    await nodes.manage(100)
+    await until(lambda: "n1" in nodes["n1"].service(Prospects).situation().armed)
+    assert "resets the other node" in await plan()
 
 
 async def test_only_the_test_vms_are_touched_and_kept_quiet(

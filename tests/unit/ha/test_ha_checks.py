@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.corosync import Configuration
 from kvorum.ha.fencing.timing import Timing
-from kvorum.ha.methods.checks import late_qdevice_warnings
+from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
 
 CONFIGURATION = """
 totem {{

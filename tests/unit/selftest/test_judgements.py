@@ -91,6 +91,15 @@ def test_a_node_that_is_back_before_the_takeover_has_no_margin() -> None:
     assert (row.result, row.values["seconds"]) == ("not-tested", "5.0")
 
 
+def test_the_watchdog_gets_no_credit_beside_a_fence_device() -> None:
+    def codes(wrote: float, taken_at: float | None) -> list[str]:
+        row = failure.fencing(PLACE, sightings(4, wrote), 0.0, taken_at, "softdog")
+        return [each.code for each in failure.with_fence_device(row)]
+
+    assert codes(5, 12.0) == ["was-off", "fence-device"] and report.CODES["fence-device"][0] == "not-tested"
+    assert (codes(5, None), codes(15, 12.0)) == (["fence-device"], ["late"])
+
+
 def test_a_pulled_network_cable_does_not_pass_as_a_power_cut() -> None:
     assert [failure.flushes(PLACE, sightings(4, wrote), 9, 0).code for wrote in (4, 8)] == ["kept", "no-cut"]
 

@@ -137,6 +137,7 @@ const DE_DETAILS: Record<string, string> = {
   "no-cut": "der Knoten lief nach dem Verstummen weiter, das war also kein Stromausfall",
   "too-soon":
     "der Knoten war zurück, bevor HA die VM verschoben hat; ein längerer Stromausfall zeigt den Failover",
+  "fence-device": "ein Fence-Gerät war vielleicht schneller als der Watchdog",
   "only-reset":
     "Reset nach {seconds} s ({watchdog}), aber ohne Übernahme ist der Sicherheitsabstand unbekannt",
   "no-takeover": "HA hat keine Test-VM verschoben",

@@ -9,6 +9,7 @@ from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.guest_types import named
+from kvorum.ha.daemons.fence_agents import devices_of
 from kvorum.interface import (
     Command,
     Context,
@@ -72,6 +73,8 @@ async def plan(ctx: Context, p: PlanParameters) -> SelfTestPlan:
     )
     vmids = sorted({job.vmid for job in synchronous if job.target == node})
     text = f"Node {node} will {'be reset' if mode == 'drill' else 'lose its power'} without a shutdown."
+    if devices := ", ".join(each.id for level in devices_of(ctx.store, node) for each in level):
+        text += f" HA will also use its fence devices ({devices}); check that they switch no other machine."
     if vmids:
         text += f" {named(vmids, ())} will pause for some seconds, and leave sync until {node} is back."
     return {"obstacles": await find_obstacles(ctx, mode, node), "leaving_sync": vmids, "text": text}
