@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import subprocess
+import tarfile
 from pathlib import Path
 
 import psutil
 import pytest
 from ceph_cluster import ceph_root, running_ceph
+from lab_fixtures import kernel_image
+from lab_tools.vm import Vm
 from storage_api import World
 
 from kvorum.core.errors import KvorumError
@@ -112,3 +116,30 @@ async def test_the_least_rights_show_the_health(world, ceph, key):
         assert "OSDMAP_FLAGS" in status["health"]["checks"] and status["osdmap"]["num_osds"] == 1
     [problem] = await find_problems(world.storages, "n1")
     assert "OSDMAP_FLAGS" in problem.message and await fragility(world.storages, "n1") == ""
+
+
+async def test_the_kernel_mounts_with_both_protocols(world, ceph, new, tmp_path):
+    root = ceph_root()
+    loader = ("chroot", root, f"/{LIBRARIES}/ld-linux-x86-64.so.2", "--list", "/usr/sbin/mount.ceph")
+    with tarfile.open(tmp_path / "client.tar", "w", dereference=True) as archive:
+        for name in (loader[-1], *re.findall(r"=> (/\S+)", subprocess.check_output(loader, text=True))):
+            archive.add(f"{root}{name}", Path(name).name)
+    card = ("-netdev", "user,id=net", "-device", "virtio-net-pci,netdev=net,addr=0x10,romfile=")
+    options = (*card, "-drive", f"file={archive.name},format=raw,if=virtio")
+    await world.call("POST", "/storage", new | {"disable": "1", "path": "/mnt"})
+    with await asyncio.to_thread(Vm, kernel_image(zfs=False), tmp_path, options=options, boot_s=900) as vm:
+        # Ceph has a loopback address of the host.
+        setup = f"""
+            tar -C /opt -xf /dev/vdc; modprobe -a virtio_net ceph gcm cbc
+            echo 1 > /proc/sys/net/ipv4/conf/all/route_localnet; ip address flush dev lo
+            ip link set eth0 up; ip address add 10.0.2.15/24 dev eth0
+            ip route add {ceph.address} via 10.0.2.2"""
+        await asyncio.to_thread(vm.shell, setup, timeout_s=600)
+        for monhost in (ceph.address, f"{ceph.address}:6789"):
+            await world.call("PUT", "/storage/files", {"monhost": monhost, "disable": "0"})
+            mount = world.storages.get("files").mount.invocation()
+            command = ("env", "LD_LIBRARY_PATH=/opt", "PATH=/opt:/usr/sbin:/usr/bin", *mount.command)
+            await asyncio.to_thread(vm.run, *command, input=mount.stdin)
+            use = "echo a >> /mnt/kernel; cat /mnt/kernel; grep ' /mnt ceph ' /proc/mounts; umount /mnt"
+            print(output := await asyncio.to_thread(vm.shell, use))
+        assert output.startswith("a\na\n") and "nosuid,nodev" in output
