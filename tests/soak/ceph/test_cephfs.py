@@ -81,7 +81,7 @@ async def test_files_outlast_silent_monitors_and_a_dead_client(world, ceph, new,
         with ceph.frozen("ceph-mon"):
             assert "does not answer" in await until(error, every_s=1)
             with pytest.raises(KvorumError, match="no Ceph monitor answers"):
-                await world.call("GET", "/cluster/ceph/status")
+                await world.call("GET", "/nodes/n1/ceph/status", {"kvorum-storage": "files"})
         assert await until(volumes, every_s=1) == ["files:iso/a.iso"]
         assert (tmp_path / "mnt/template/iso/a.iso").read_bytes() == b"data"
         ceph.command("fs set", fs_name="files", var="session_timeout", val="30")

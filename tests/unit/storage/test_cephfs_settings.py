@@ -7,6 +7,7 @@ from storage_api import World
 
 from kvorum.core.errors import KvorumError
 from kvorum.storage.ceph_health import find_problems
+from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.cephfs.storage import kernel_monitors
 from kvorum.storage.kinds.rbd.client import Client
 from kvorum.storage.kinds.rbd.settings import monitors
@@ -72,3 +73,14 @@ async def test_a_cluster_has_one_entry_for_its_health(world):
     assert problem.message == "The Ceph cluster of storage aa reports OSD_DOWN."
     with pytest.raises(KvorumError, match="not in Ceph"):
         await world.call("GET", "/nodes/n1/ceph/status", {"kvorum-storage": "local"})
+
+
+async def test_monitoring_gets_an_answer_while_ceph_is_silent(world):
+    await world.call("POST", "/storage", NEW)
+    await world.call("PUT", "/storage/aa", {"disable": "0"})
+    Client.call.side_effect = StorageError("no Ceph monitor answers")
+    for path in ("/cluster/ceph/status", "/nodes/n1/ceph/status"):
+        health = (await world.call("GET", path))["health"]
+        assert health["status"] == "HEALTH_UNKNOWN" and "no Ceph monitor" in str(health["checks"])
+    with pytest.raises(KvorumError, match="no Ceph monitor"):
+        await world.call("GET", "/nodes/n1/ceph/status", {"kvorum-storage": "aa"})

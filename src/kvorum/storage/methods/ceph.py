@@ -6,6 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.errors import KvorumError
 from kvorum.interface import (
     Context,
     Fields,
@@ -36,7 +37,7 @@ class CephCheck(TypedDict):
 
 class CephHealth(TypedDict):
     status: str
-    """HEALTH_OK, HEALTH_WARN or HEALTH_ERR."""
+    """HEALTH_OK, HEALTH_WARN or HEALTH_ERR; HEALTH_UNKNOWN if Ceph does not answer."""
     checks: dict[str, CephCheck]
 
 
@@ -66,5 +67,10 @@ async def node_status(ctx: Context, p: StatusParameters) -> CephStatus:
 
 
 async def _of_first(ctx: Context) -> dict[str, object]:
-    storages = on_ceph(ctx.service(Storages), ctx.store.node)
-    return await storages[0].cluster_status() if storages else {}
+    """Monitoring scripts rely on an answer, so an error becomes a health check."""
+    try:
+        storages = on_ceph(ctx.service(Storages), ctx.store.node)
+        return await storages[0].cluster_status() if storages else {}
+    except KvorumError as error:
+        check = CephCheck(severity="HEALTH_ERR", summary={"message": str(error)})
+        return {"health": CephHealth(status="HEALTH_UNKNOWN", checks={"KVORUM_NO_ANSWER": check})}
