@@ -239,3 +239,9 @@ async def test_root_without_a_password_is_a_problem(tmp_path: Path, field: str, 
     (tmp_path / "shadow").write_text(f"root:{field}:20000:0:99999:7:::\ndaemon:*:20000::::::\n")
     found = await root_password.check("n1", HostFiles(tmp_path))
     assert [problem.code for problem in found] == ["root-without-password"] * count
+
+
+def test_a_member_with_a_mistyped_fingerprint_is_not_told_to_leave() -> None:
+    with pytest.raises(SetupError, match="compare the 'fingerprint' AB:CD with") as raised:
+        steps(MEMBER, '[cluster]\njoin = "192.0.2.2"\npassword = "secret"\nfingerprint = "AB:CD"')
+    assert "leave" not in str(raised.value)

@@ -182,6 +182,12 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
         raise SetupError("[cluster] needs either 'create', or else 'token' or 'join'")
     if current and (wanted.create == current or (joins and _has_joined(proposal, wanted))):
         return
+    if current and wanted.join and wanted.fingerprint and not wanted.token and len(proposal["members"]) > 1:
+        raise SetupError(
+            f"this server already has the cluster '{current}', and the answers match none of its members: "
+            f"compare the 'fingerprint' {visible(wanted.fingerprint)} with 'pvenode cert info' on "
+            f"{visible(wanted.join)}"
+        )
     if current:
         other = ", and the answers match none of its members" if joins else ""
         raise SetupError(f"this server already has the cluster '{current}'{other}; 'pvecm leave' ends that")
