@@ -128,3 +128,15 @@ async def test_only_a_gap_that_lasts_is_logged_and_only_once() -> None:
             await elapse(seconds)
             await cluster.write(config_path("n1", 100), "memory: 32\n")
             assert len(logged) == count
+
+
+async def test_a_self_tests_vm_has_no_gaps() -> None:
+    cluster, vmid = Cluster("n1", "n2", "n3"), 999990693
+    await cluster.vote(3)
+    await cluster.write(config_path("n1", vmid), "memory: 32\n")
+    await cluster.write("ha/resources.cfg", f"vm: {vmid}\n")
+    warnings, gaps = cluster.observe(f"/vms/{vmid}"), Gaps(cluster, Prospects(cluster))
+    await cluster.write(config_path("n1", vmid), "scsi0: local:1/a.raw\n")
+    assert "can't start on another node" in warnings()[0] and gaps.of_guest(vmid)
+    await cluster.write(f"selftest/{vmid}-{vmid}.json", "{}")
+    assert not (warnings() or gaps.find() or gaps.of_guest(vmid))

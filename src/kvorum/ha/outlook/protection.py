@@ -14,6 +14,7 @@ from enum import StrEnum
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.findings import Finding
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.ha.model import sid_in, vmid_of
 from kvorum.ha.outlook.admission import Cause, Outlook
 from kvorum.ha.outlook.node_loss import Loss
@@ -89,6 +90,7 @@ class Gaps:
             return []
         prospects = self._prospects
         gaps = [gap for outlook in prospects.outlooks() for gap in self._of_guests(outlook)]
+        gaps = [gap for gap in gaps if not is_selftest(self._store, gap.sid)]
         losses = prospects.losses(prospects.situation(), prospects.shape(), with_stopped=False)
         online = self._store.membership.online
         return gaps + [gap for loss in losses if loss.node in online and (gap := _of_node(loss))]
@@ -96,7 +98,9 @@ class Gaps:
     def of_guest(self, vmid: int) -> list[Gap]:
         """Returns the gaps of one guest, including what a failover would leave behind."""
         sid, gaps = sid_in(self._store.guests(), vmid), list[Gap]()
-        for outlook in self._prospects.outlooks() if self.is_used() else ():
+        for outlook in (
+            self._prospects.outlooks() if self.is_used() and not is_selftest(self._store, vmid) else ()
+        ):
             gaps += [gap for gap in self._of_guests(outlook) if gap.vmid == vmid]
             for reason in (
                 self._prospects.left_behind(sid, outlook.moves[sid]) if sid in outlook.moves else ()
