@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from kvorum.core import clock, durable, programs
+from kvorum.core import clock, durable, netlink, programs
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.small_files import text_in
@@ -43,6 +43,8 @@ _PACKAGE_FILES = {
 }
 _PID_FILES = {DHCPCD: "run/dhcpcd/{}.pid", DHCLIENT: "run/dhclient.{}.pid", UDHCPC: "run/udhcpc.{}.pid"}
 _LEASE_FILES = ("var/lib/dhcpcd/{}.lease", "var/lib/dhcpcd/{}.lease6", "var/lib/dhcp/dhclient.{}.leases")
+_IPTABLES = {"iptables": (socket.AF_INET, "ip_tables"), "ip6tables": (socket.AF_INET6, "ip6_tables")}
+_GET_CHAIN, _CHAIN_TABLE, _CHAIN_NAME, _CHAIN_POLICY, _DROP = 0xA04, 1, 3, 5, bytes(4)  # nf_tables.h
 
 
 class NetworkHost:
@@ -107,14 +109,27 @@ class NetworkHost:
         return "\n".join(texts), state
 
     async def bridged_rules(self) -> dict[str, str]:
-        """Maps iptables and ip6tables to their rules, if these also apply to frames inside of bridges."""
+        """Maps iptables and ip6tables to their rules, if their policy may drop frames inside of bridges."""
         rules = {}
-        for program in ("iptables", "ip6tables"):
-            setting = await asyncio.to_thread(self._read, f"proc/sys/net/bridge/bridge-nf-call-{program}")
-            if setting.strip() == "1":
+        for program in _IPTABLES:
+            if await asyncio.to_thread(self._may_drop_bridged, program):
                 with contextlib.suppress(KvorumError):  # the program may be missing
                     rules[program] = await self.call((program, "--list-rules"))
         return rules
+
+    def _may_drop_bridged(self, program: str) -> bool:
+        """Asks only the kernel, so that an idle node starts no process."""
+        if self._read(f"proc/sys/net/bridge/bridge-nf-call-{program}").strip() != "1":
+            return False
+        family, legacy = _IPTABLES[program]
+        if "filter" in self._read(f"proc/net/{legacy}_names"):
+            return True
+        chain = netlink.attribute(_CHAIN_TABLE, "filter") + netlink.attribute(_CHAIN_NAME, "FORWARD")
+        try:
+            answers = netlink.request(netlink.NETFILTER, _GET_CHAIN, bytes([family, 0, 0, 0]) + chain)
+        except OSError:  # there is no such chain
+            return False
+        return any(netlink.attributes(each[4:]).get(_CHAIN_POLICY) == _DROP for each in answers)
 
     async def call(self, argv: Sequence[str]) -> str:
         """Returns the output of a command that leaves no process behind. Raises ``KvorumError``."""

@@ -54,7 +54,7 @@ async def find(
     node, bridges = registry.store.node, guest_bridges(running)
     foreign = {} if bridges else await asyncio.to_thread(host.foreign, running.links.values())
     against = caution(Facts(file, (), running, foreign))
-    rules = await host.bridged_rules() if bridges and "docker0" in running.links else {}
+    rules = await host.bridged_rules() if bridges else {}
     return [
         *problems_of(node, file, tools, running, guests, containers, against),
         *blocked_bridges(node, bridges, rules),
@@ -143,12 +143,9 @@ def _no_bridge(node: str, nouns: str, against: Caution) -> Problem:
 
 
 def blocked_bridges(node: str, bridges: Collection[str], rules: Mapping[str, str]) -> Iterator[Problem]:
-    """Yields the bridges that Docker's policy cuts off. ``rules`` is from ``NetworkHost.bridged_rules``."""
+    """Yields the bridges that iptables cuts off. ``rules`` is from ``NetworkHost.bridged_rules``."""
     for program, text in rules.items():
-        blocked = [
-            bridge for bridge in bridges if not any(_accepts(rule, bridge) for rule in text.splitlines())
-        ]
-        if blocked and "-P FORWARD DROP" in text:
+        if blocked := [bridge for bridge in bridges if is_blocked(bridge, text)]:
             # The pattern includes the bridges of VLANs, such as vmbr0v20.
             prefix = "vmbr" if blocked[0].startswith("vmbr") else blocked[0]
             command = f"{program} -A FORWARD -i {prefix}+ -m physdev --physdev-is-bridged -j ACCEPT"
@@ -156,11 +153,16 @@ def blocked_bridges(node: str, bridges: Collection[str], rules: Mapping[str, str
                 "bridge-blocked",
                 Severity.ERROR,
                 Object.node(node),
-                f"Docker on node {node} makes {program} drop the guests' packets on {blocked[0]}.",
-                f"Run '{command}' on {node}. For later boots, run 'systemctl edit docker', and add that "
-                "command as ExecStartPre= below [Service].",
+                f"The FORWARD policy of {program} on node {node} drops the guests' packets on {blocked[0]}.",
+                f"Run '{command}' on {node}, also at each boot. If Docker sets the policy, run "
+                "'systemctl edit docker', and add that command as ExecStartPre= below [Service].",
                 {"node": node, "bridge": blocked[0], "program": program, "command": command},
             )
+
+
+def is_blocked(bridge: str, rules: str) -> bool:
+    """Returns whether the policy in the output of ``iptables --list-rules`` drops a bridge's packets."""
+    return "-P FORWARD DROP" in rules and not any(_accepts(rule, bridge) for rule in rules.splitlines())
 
 
 def _accepts(rule: str, bridge: str) -> bool:

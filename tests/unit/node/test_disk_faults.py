@@ -54,3 +54,8 @@ async def test_a_pool_whose_status_hangs_keeps_its_entry(tmp_path):
     tools = AsyncMock(run=AsyncMock(side_effect=["a\tSUSPENDED\n", Hangs("no end")]))
     (problem,) = await Health(tools, tmp_path / "sectors").pool_problems("n1")
     assert problem.values["state"] == "SUSPENDED"
+
+
+def test_the_remedy_for_lost_data_says_what_ends_the_entry():
+    (problem,) = judge_pool("n1", "tank", "ONLINE", "errors: 2 data errors")
+    assert "'zpool scrub tank' ends this entry" in problem.remedy

@@ -12,6 +12,7 @@ from built import daemon_in
 from memory_store import MemoryStore
 from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC, TAP, TWO, running
 
+from kvorum.core import netlink
 from kvorum.core.problems import Object, Problem
 from kvorum.guests import registry
 from kvorum.network.config import KEEP_TAPS
@@ -170,3 +171,31 @@ def test_a_rule_for_one_port_or_for_answers_does_not_hide_dockers_policy(rule: s
 def test_a_node_on_wifi_is_told_what_its_guests_can_do() -> None:
     (problem,) = problems_of("n1", Interfaces.parse(""), ONE, running(CARD), {}, against="wireless")
     assert problem.code == "no-bridge-advised" and "--net0 virtio" in problem.remedy
+
+
+async def test_a_blocked_bridge_is_found_without_docker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(NetworkHost, "running", AsyncMock(return_value=running(PORT, BRIDGE)))
+    monkeypatch.setattr(NetworkHost, "bridged_rules", AsyncMock(return_value={"iptables": "-P FORWARD DROP"}))
+    (check,) = (x for x in daemon_in(tmp_path, MemoryStore("n1")).services.checks.all() if x.name == CHECK)
+    assert "bridge-blocked" in [problem.code for problem in await check.find()]
+
+
+@pytest.mark.parametrize(
+    ("bridged", "legacy", "policy", "runs"),
+    [("0", "", 0, 0), ("1", "", None, 0), ("1", "", 1, 0), ("1", "", 0, 1), ("1", "filter", None, 1)],
+)
+async def test_iptables_runs_only_if_it_may_drop(
+    tmp_path, monkeypatch, bridged, legacy, policy, runs
+) -> None:
+    for name, text in {
+        "sys/net/bridge/bridge-nf-call-iptables": bridged,
+        "net/ip_tables_names": legacy,
+    }.items():
+        (tmp_path / "proc" / name).parent.mkdir(parents=True)
+        (tmp_path / "proc" / name).write_text(text)
+    answer = FileNotFoundError() if policy is None else [bytes(4) + netlink.attribute(5, policy.to_bytes(4))]
+    monkeypatch.setattr(netlink, "request", Mock(side_effect=[answer]))
+    monkeypatch.setattr(NetworkHost, "call", call := AsyncMock())
+    assert len(await NetworkHost(tmp_path).bridged_rules()) == call.await_count == runs

@@ -114,7 +114,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "disk-btrfs-errors":
       "Das btrfs auf {device} von Knoten {node} hat einen fehlerhaften Datenträger: {signs}.|Führen Sie „btrfs device stats“ mit dem Einhängepunkt aus, und tauschen Sie den genannten Datenträger. Nach einem fehlerfreien Scrub beendet die Option --reset diesen Eintrag.",
     "disk-pool-data-lost":
-      "Der ZFS-Pool {pool} auf Knoten {node} hat beschädigte Daten, die er nicht reparieren kann.|Führen Sie „zpool status -v {pool}“ auf {node} aus, und stellen Sie das Genannte aus einem Backup wieder her.",
+      "Der ZFS-Pool {pool} auf Knoten {node} hat beschädigte Daten, die er nicht reparieren kann.|Führen Sie „zpool status -v {pool}“ auf {node} aus, und stellen Sie das Genannte aus einem Backup wieder her. Nach „zpool scrub {pool}“ verschwindet dieser Eintrag, manchmal erst nach dem zweiten Lauf.",
     "disk-pool-errors":
       "Ein Datenträger des ZFS-Pools {pool} auf Knoten {node} hatte Fehler.|Führen Sie „zpool status {pool}“ auf {node} aus, und prüfen oder tauschen Sie den genannten Datenträger. Führen Sie dann „zpool clear {pool}“ aus.",
     "file-system-read-only":
@@ -155,7 +155,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "no-bridge-advised":
       "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM mit „--net0 virtio“ ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erlaubt ein Kabelnetz weitere MAC-Adressen, führen Sie „pvenode network bridge --card KARTE“ aus.",
     "bridge-blocked":
-      "Wegen Docker verwirft {program} auf {node} die Pakete der Gäste an {bridge}.|Führen Sie dort „{command}“ aus. Tragen Sie den Befehl für spätere Starts mit „systemctl edit docker“ als ExecStartPre= unter [Service] ein.",
+      "Die FORWARD-Policy von {program} auf {node} verwirft die Pakete der Gäste an {bridge}.|Führen Sie dort „{command}“ aus, auch bei jedem Start. Stammt die Policy von Docker, tragen Sie den Befehl mit „systemctl edit docker“ als ExecStartPre= unter [Service] ein.",
     "bridge-loses-guests":
       "Der Befehl „ifreload“ kann auf {node} laufende Gäste von der Bridge {bridge} trennen.|Setzen Sie in /etc/network/interfaces für {bridge} die Zeile „{line}“.",
     "guest-bridge-missing":

@@ -160,7 +160,8 @@ def judge_pool(node: str, pool: str, state: str, status: str) -> Iterator[Proble
             severity=Severity.ERROR,
             object=Object.node(node),
             message=f"The ZFS pool {pool} on node {node} has damaged data that it can't repair.",
-            remedy=f"Run 'zpool status -v {pool}' on {node}, and restore what it names from a backup.",
+            remedy=f"Run 'zpool status -v {pool}' on {node}, and restore what it names from a backup. "
+            f"Then 'zpool scrub {pool}' ends this entry; ZFS may need two scrubs.",
             values={"node": node, "pool": pool},
         )
     elif state == "ONLINE" and zpool.has_counted_errors(status):
