@@ -21,13 +21,15 @@ from kvorum.core.reconciler import until
 from kvorum.interface import Context
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network import kernel
+from kvorum.network.host import NetworkHost
+from kvorum.node.network_problems import is_blocked
 from kvorum.node.services import ServiceControl
 from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.qemu.runtime import RunFiles
 from kvorum.rolling.local import Host
 from kvorum.selftest import guest, obstacles, pulse, runs, wire
 from kvorum.selftest import storages as chosen
-from kvorum.selftest.steps import Facts, OnGuest, OnNode, Pulse, Step
+from kvorum.selftest.steps import Bridge, Facts, OnGuest, OnNode, Pulse, Step
 from kvorum.storage import Storages
 from kvorum.tasks import TaskRunner
 
@@ -114,12 +116,20 @@ class Agent:
 
         await asyncio.gather(*map(look, chosen.used(self._storages, self._store.node)))
         device = (await present_shape(self._store))[0].device
-        bridges = wire.bridges(await asyncio.to_thread(kernel.read))
+        bridges = await self._bridges()
         entries = chosen.holding(self._storages, self._store.node, "images")
         snapshots = [each.id for each in entries if chosen.format_with_snapshots(self._storages, each)]
         return Facts(
             facts.version, no_kvm, bridges, used, errors, snapshots, device.present if device else None
         )
+
+    async def _bridges(self) -> dict[str, Bridge]:
+        bridges = wire.bridges(await asyncio.to_thread(kernel.read))
+        rules = await self._ctx.service(NetworkHost).bridged_rules() if bridges else {}
+        return {
+            name: replace(bridge, is_blocked=any(is_blocked(name, text) for text in rules.values()))
+            for name, bridge in bridges.items()
+        }
 
     async def _on_node(self, step: OnNode) -> object:
         run = self._run()

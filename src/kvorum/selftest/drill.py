@@ -28,6 +28,7 @@ from kvorum.selftest.session import POLL_S, Session, Vm, ask
 from kvorum.selftest.steps import OnNode, Pulse
 
 READY_S, FAILOVER_S, CUT_S, RETURN_S = 90.0, 300.0, 900.0, 1800.0
+RECHECK_S = 3.0
 
 
 async def find_obstacles(ctx: Context, mode: Mode, node: str) -> list[str]:
@@ -141,24 +142,46 @@ class Drill:
 
     async def _fail(self, seen: failure.Sightings) -> float | None:
         """Returns the time at which a drill has begun, or ``None`` after a power cut."""
-        node, store = self._node, self._store
-
-        def is_gone() -> bool:
-            self._check_guests(seen)
-            if others := sorted({*store.membership.nodes} - {node, store.node, *store.membership.online}):
-                raise KvorumError(f"leave node '{node}' on: node '{others[0]}' has gone offline")
-            return bool(seen.back) or not store.membership.is_online(node)
-
+        node = self._node
         if self._mode == "drill":
             self._say(0.4, f"{node} stops renewing its lease. Its watchdog must reset it.")
             return float(await ask(self._ctx, node, OnNode("freeze"), float)) + seen.offset
         await self._session.save("cut")
         self._say(0.4, f"Cut the power of {node} now: pull all its plugs, and don't shut it down.")
-        if not await _wait(is_gone, CUT_S):
-            raise KvorumError(f"leave node '{node}' on: its power was not cut within {CUT_S / 60:g} minutes")
+        try:
+            await self._await_cut(seen)
+        except KvorumError as error:
+            self._say(0.5, f"Stop, {error}")  # the table comes only after the clean-up
+            raise
         self._say(0.5, f"{node} is gone. Leave it off for now.")
         await self._session.save()
         return None
+
+    async def _await_cut(self, seen: failure.Sightings) -> None:
+        """Raises ``KvorumError`` as soon as the cut would do harm."""
+        node, store = self._node, self._store
+        obstacle = asyncio.create_task(until(lambda: self._new_obstacles(seen), every_s=RECHECK_S))
+
+        def is_gone() -> bool:
+            self._check_guests(seen)
+            if others := sorted({*store.membership.nodes} - {node, store.node, *store.membership.online}):
+                raise KvorumError(f"leave node '{node}' on: node '{others[0]}' has gone offline")
+            if obstacle.done():
+                raise KvorumError(f"leave node '{node}' on: {obstacle.result()}")
+            return bool(seen.back) or not store.membership.is_online(node)
+
+        async with cancelled_on_exit(obstacle):
+            if await _wait(is_gone, CUT_S):
+                return
+        raise KvorumError(f"leave node '{node}' on: its power was not cut within {CUT_S / 60:g} minutes")
+
+    async def _new_obstacles(self, seen: failure.Sightings) -> str:
+        """The cut itself disturbs Ceph and the votes. So obstacles count only if the node still answers."""
+        with contextlib.suppress(KvorumError):
+            if found := await find_obstacles(self._ctx, self._mode, self._node):
+                pulse = await ask(self._ctx, self._node, OnNode("pulse"), Pulse, 5.0)
+                return " ".join(found) if pulse.boot == seen.last.boot else ""
+        return ""
 
     async def _await_return(self, seen: failure.Sightings, followers: list[asyncio.Task[None]]) -> None:
         node, is_cut, gone_at = self._node, self._mode == "pull-plug", time.monotonic()

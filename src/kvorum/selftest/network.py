@@ -95,6 +95,8 @@ def _bridge(place: Place, nodes: Mapping[str, Node], outcomes: Mapping[Probe, Ou
     }
     if place.node not in same:
         return place.row("no-bridge")
+    if same[place.node].is_blocked:
+        return place.row("blocked")
     if not any(bridge.has_port for bridge in same.values()):
         return place.row("internal")
     if not same[place.node].has_signal:

@@ -49,6 +49,7 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "small-mtu": "{bytes} bytes don't arrive from {nodes}; give all cards and switches the same MTU",
         "no-vote": "the QDevice gives no vote; check its host and TCP 5403",
         "unconnected": "the bridge has no port with a signal; check its card and cable",
+        "blocked": "iptables drops the guests' packets; the list of problems has the remedy",
         "unreached": "no untagged frame arrives from {nodes}; check the cables and the switch",
         "late": "the watchdog is late: the node still ran {margin} s after the takeover, so a guest can run "
         "twice; run 'ha-manager watchdog-test' there ({watchdog})",
@@ -61,7 +62,7 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "unclean": "the clean-up has not ended on {nodes}, and goes on; the system log there says why",
     },
     "not-tested": {
-        "interrupted": "the self-test has not run to its end",
+        "interrupted": "the self-test has not got this far",
         "offline": "the node is offline",
         "too-old": "the node needs Kvorum {version}",
         "alone": "needs a second node that has it",
@@ -146,6 +147,12 @@ def in_order(rows: list[Row]) -> list[Row]:
     return sorted(rows, key=lambda row: (get_args(Check).index(row.check), row.node, row.subject))
 
 
+def unreached(planned: list[Place], rows: list[Row]) -> list[Row]:
+    """Returns a row for each planned place that has none. A place without a node stands for all nodes."""
+    reached = {place for r in rows for place in (Place(r.check), Place(r.check, r.node, r.subject))}
+    return [place.row("interrupted") for place in planned if place not in reached]
+
+
 def anonymous(report: Report) -> Report:
     """Returns a report without names and addresses. Error messages are left out, since they may have any."""
     numbers: dict[str, dict[str, int]] = defaultdict(dict)
@@ -166,7 +173,7 @@ def anonymous(report: Report) -> Report:
     return replace(report, rows=[*map(hidden, report.rows)], types={}, node=alias("node", report.node))
 
 
-def table(report: Report) -> str:
+def table(report: Report, *, is_running: bool = False) -> str:
     """Returns the report as text."""
     words = {"passed": "passed", "failed": "FAILED", "not-tested": "not tested"}
     cells = [("Check", "Node", "On", "Result", "Details")]
@@ -179,4 +186,9 @@ def table(report: Report) -> str:
         *("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells),
         ", ".join(f"{counts[result]} {word.lower()}" for result, word in words.items()),
     ]
+    if any(row.code == "interrupted" for row in report.rows):
+        state = "STILL RUNNING" if is_running else "NOT FINISHED"
+        lines[0] = f"{state}: self-test of Kvorum {report.version}, {day}, its first {report.seconds} s"
+        lines[-1] = f"{state}: {lines[-1]}"
+        lines.append("Earlier reports are in their tasks' logs: pvenode task list --typefilter selftest")
     return "".join(f"{line}\n" for line in lines)

@@ -41,6 +41,8 @@ class Session:
         self.rows: list[Row] = []
         self.facts: dict[str, steps.Facts] = {}
         """The nodes that take part."""
+        self.planned: list[Place] = []
+        """The places that get a row even if the self-test does not reach them."""
         self.with_kvm: set[str] = set()
         self._node, self._started, self._began = node, int(time.time()), time.monotonic()
 
@@ -56,15 +58,16 @@ class Session:
         except KvorumError as error:
             self.add(place.row("error", error=error))
 
-    def report(self, *more: Row, waits_for: Literal["", "cut", "power"] = "") -> Report:
+    def report(self, waits_for: Literal["", "cut", "power"] = "") -> Report:
         """Returns the report so far."""
         types = {entry.id: entry.type for entry in self.storages.config().entries}
+        more = report.unreached([*self.planned, Place("clean-up")], self.rows)
         seconds, rows = round(time.monotonic() - self._began), report.in_order([*self.rows, *more])
         return Report(__version__, self._started, seconds, rows, types, self._node, waits_for)
 
     async def save(self, waits_for: Literal["", "cut", "power"] = "") -> None:
         """Store the report as it must read if the task is killed now. Does nothing without quorum."""
-        unfinished = self.report(Place("node").row("interrupted"), waits_for=waits_for)
+        unfinished = self.report(waits_for)
         with contextlib.suppress(KvorumError):
             await self.store.write(report.FILE, msgspec.json.encode(unfinished), who=self.ctx.identity.name)
 

@@ -16,6 +16,8 @@ class Bridge(msgspec.Struct, frozen=True):
     has_port: bool
     has_signal: bool
     vlan_aware: bool = False
+    is_blocked: bool = False
+    """Whether iptables drops the guests' packets. A probe can't show that, since it is not forwarded."""
 
 
 class Facts(msgspec.Struct, frozen=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator
 
 import msgspec
 
@@ -31,7 +31,8 @@ from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import node_versions
 
 NODES_AT_ONCE = 4
-CLEAN_UP_S = 180.0
+CLEAN_UP_S, LAST_SAVE_S = 180.0, 2.0
+_TRIED: tuple[Check, ...] = ("run", "snapshot", "backup", "replication", "migration")
 _LEFT_OUT: dict[Check, str] = {
     "fencing": "needs-drill",
     "failover": "needs-drill",
@@ -59,27 +60,64 @@ async def run(ctx: Context, mode: Mode, node: str, log: TaskLog) -> None:
     session = Session(ctx, log, node)
     await asyncio.gather(*(_survey(session, name) for name in ctx.store.membership.nodes or [ctx.store.node]))
     vmids = _choose_ids(session)
+    session.planned = [*_planned(session, mode)]
     async with ctx.service(Sweeper).sparing(vmids):
         await _record(session, vmids)
-        log.line("Testing the network.")
-        await _probe(session)
-        await session.save()
-        if mode == "default":
-            await _trials(session, iter(vmids))
-        elif any(row.result != "passed" for row in session.rows if row.check in ("node", "ports", "qdevice")):
-            session.add(Place("fencing", node).row("too-risky"))
-        else:
-            with session.trying(Place("fencing", node)):
-                await Drill(session, mode, node, iter(vmids)).run()
-        _complete(session, mode)
-        await session.save()
-    await _await_clean_up(session, vmids)
-    result = session.report()
-    for line in report.table(result).splitlines():
-        log.line(line)
+        async with _keeping_results(session):
+            await _test(session, mode, node, vmids)
+    async with _keeping_results(session):
+        await _await_clean_up(session, vmids)
+    result = _log_report(session)
     await ctx.store.write(report.FILE, msgspec.json.encode(result), who=ctx.identity.name)
     if failed := dict.fromkeys(row.check for row in result.rows if row.result == "failed"):
         raise KvorumError(f"the self-test has found faults: {', '.join(failed)}")
+
+
+async def _test(session: Session, mode: Mode, node: str, vmids: range) -> None:
+    session.log.line("Testing the network.")
+    await _probe(session)
+    await session.save()
+    if mode == "default":
+        await _trials(session, iter(vmids))
+    elif any(row.result != "passed" for row in session.rows if row.check in ("node", "ports", "qdevice")):
+        session.add(Place("fencing", node).row("too-risky"))
+    else:
+        with session.trying(Place("fencing", node)):
+            await Drill(session, mode, node, iter(vmids)).run()
+    _complete(session, mode)
+    session.planned = []
+    await session.save()
+
+
+def _planned(session: Session, mode: Mode) -> Iterator[Place]:
+    yield from (Place("ports"), Place("packets"), *map(Place, _LEFT_OUT))
+    for node, facts in session.facts.items():
+        yield from (Place("bridge", node, name) for name in facts.bridges)
+        if mode == "default":
+            yield Place("kvm", node)
+            for entry in chosen.holding(session.storages, node, "images"):
+                checks = (each for each in _TRIED if each != "replication" or not entry.shared)
+                yield from (Place(check, node, entry.id) for check in checks)
+
+
+@contextlib.asynccontextmanager
+async def _keeping_results(session: Session) -> AsyncIterator[None]:
+    """Log and store the rows so far if the task is stopped or fails."""
+    try:
+        yield
+    except (Exception, asyncio.CancelledError):
+        _log_report(session)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LAST_SAVE_S):
+                await session.save()
+        raise
+
+
+def _log_report(session: Session) -> report.Report:
+    result = session.report()
+    for line in report.table(result).splitlines():
+        session.log.line(line)
+    return result
 
 
 async def _survey(session: Session, node: str) -> None:
@@ -110,7 +148,7 @@ async def _record(session: Session, vmids: range) -> None:
 
     def begin(edit: Edit) -> None:
         # Two tasks that begin at once collide on the report.
-        edit.write(report.FILE, msgspec.json.encode(session.report(Place("node").row("interrupted"))))
+        edit.write(report.FILE, msgspec.json.encode(session.report()))
         check_idle(store)
         edit.write(runs.path_of(vmids), msgspec.json.encode(runs.Run(store.node, searched)))
 
@@ -167,6 +205,7 @@ async def _trials(session: Session, vmids: Iterator[int]) -> None:
                 await Trial(session, vm, untried or usual).run()
             untried = []
             done.append(vm)
+            await session.save()
             session.log.progress(0.1 + 0.8 * len(done) / sum(map(len, vms.values())))
 
     async with asyncio.TaskGroup() as group:

@@ -153,4 +153,4 @@ def test_a_killed_daemon_leaves_nothing_behind(site: Site, line: str) -> None:
     with site.cluster.following(site.nodes[0], "pvecm", "selftest", *options) as command:
         command.until(line)
         site.cluster.run_ok(site.nodes[0], "systemctl", "kill", "--kill-whom=main", "-s", "KILL", "pvedaemon")
-    assert [row["code"] for row in site.rows().of("node")] == ["interrupted"]
+    assert [row["code"] for row in site.rows().of("clean-up")] == ["interrupted"]

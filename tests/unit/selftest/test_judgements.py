@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
@@ -17,6 +17,7 @@ from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.network.kernel import Link
 from kvorum.selftest import failure, guest, network, obstacles, report, task, wire
+from kvorum.selftest.agent import Agent
 from kvorum.selftest.report import Place
 from kvorum.selftest.steps import Bridge, Probe, Pulse
 
@@ -50,6 +51,17 @@ def test_each_fault_of_the_network_is_named_once() -> None:
     assert findings(lambda p: p.address == "c1" and p.is_full) == {("packets", "c", "small-mtu")}
     assert findings(lambda p: (p.kind, p.receiver) == ("frame", "b")) == {("bridge", "b", "unreached")}
     assert findings(lambda p: False, CONNECTED, CONNECTED, LOOSE) == {("bridge", "c", "unconnected")}
+
+
+async def test_a_bridge_fails_if_iptables_drops_its_packets(monkeypatch: pytest.MonkeyPatch) -> None:
+    rules = {"iptables": "-P FORWARD DROP\n-A FORWARD -i vmbr1 -j ACCEPT"}
+    host = Mock(bridged_rules=AsyncMock(return_value=rules))
+    monkeypatch.setattr("kvorum.network.kernel.read", list)
+    monkeypatch.setattr(wire, "bridges", lambda links: {"vmbr0": CONNECTED, "vmbr1": CONNECTED})
+    blocked, allowed = (await Agent(Mock(service=lambda kind: host), Mock())._bridges()).values()
+    assert findings(lambda p: False, blocked, allowed) == {("bridge", "a", "blocked")}
+    assert ("bridge", "a", "blocked") in findings(lambda p: False, blocked)
+    assert report.CODES["blocked"][0] == "failed"
 
 
 def test_a_network_that_proves_nothing_neither_passes_nor_fails() -> None:

@@ -83,6 +83,9 @@ function Results({ report: { rows, started } }: { report: Report }) {
   const name = ({ check, subject }: Report["rows"][number]) => s.checks[check] + (subject && ` (${subject})`);
   return (
     <>
+      {rows.some(({ code }) => code === "interrupted") && (
+        <Alert isInline component="p" variant="warning" title={s.unfinished} />
+      )}
       <p>
         {dateAndTime(started, language)}:{" "}
         {RESULTS.map((each) => `${having(each).length} ${s.results[each]}`).join(", ")}

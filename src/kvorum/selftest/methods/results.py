@@ -54,7 +54,8 @@ async def last_report(ctx: Context, p: ReportParameters) -> SelfTestReport:
         )
         for row in found.rows
     ]  # fmt: skip
-    answer = SelfTestReport(running=running, rows=rows, text=report.table(found), started=found.started)
+    text = report.table(found, is_running=running)
+    answer = SelfTestReport(running=running, rows=rows, text=text, started=found.started)
     if running and found.waits_for:
         answer[found.waits_for] = found.node
     return answer
