@@ -107,7 +107,7 @@ def server(make_module_lab) -> Iterator[Server]:
     install_managers(server)
     router = advertise_ipv6(server)
     yield server
-    server.lab.down()
+    router.terminate()
     router.wait()
 
 
