@@ -241,7 +241,7 @@ async def test_a_group_manager_creates_users_only_in_that_group(world: World) ->
             await world.call("PUT", f"/access/users/{path}", JOE, **changes)
 
 
-async def test_groups_given_twice_are_refused_instead_of_half_checked(world: World) -> None:
+async def test_groups_given_twice_are_both_checked(world: World) -> None:
     for group in ("customers", "admins"):
         await world.call("POST", "/access/groups", groupid=group)
     for path in ("/access/realm/pve", "/access/groups/customers"):
@@ -249,7 +249,7 @@ async def test_groups_given_twice_are_refused_instead_of_half_checked(world: Wor
     match = world.router.match("POST", "/access/users")
     pairs = [("userid", "c1@pve"), ("groups", "admins"), ("groups", "customers")]
     world.caller.authorise(match, JOE, pairs)  # this check uses the last value
-    with pytest.raises(ParameterError):
+    with pytest.raises(PermissionDenied, match="admins"):
         await world.caller.call(match, JOE, pairs)
 
 

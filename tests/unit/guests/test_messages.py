@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from guests_world import World
 
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import KvorumError
 from kvorum.guests.fit import Node
 from kvorum.guests.vm_config import VmConfig, options
 from kvorum.interface.decode import Decoder
@@ -56,10 +56,9 @@ def test_a_name_with_a_blank() -> None:
 
 
 def test_a_list_that_is_given_as_several_parameters() -> None:
-    with pytest.raises(ParameterError, match="write one list: idlist=scsi0,scsi1"):
-        Decoder(UnlinkParameters).decode(
-            {"node": "n1", "vmid": "100"}, [("idlist", "scsi0"), ("idlist", "scsi1")]
-        )
+    decoder, path = Decoder(UnlinkParameters), {"node": "n1", "vmid": "100"}
+    repeated = decoder.decode(path, [("idlist", "scsi0"), ("idlist", "scsi1")])
+    assert repeated == decoder.decode(path, [("idlist", "scsi0,scsi1")])
 
 
 @pytest.mark.parametrize(
