@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from lab_cluster import SCRIPTS
-from lab_tools.vm import PYTHON, Vm
+from lab_tools.vm import PYTHON, Vm, add_test_helpers
 
 pytestmark = pytest.mark.timeout(1800)
 WALK = SCRIPTS / "lvm_walk.py"
@@ -28,12 +28,9 @@ def prepare(machine: Vm) -> None:
 
 def copy_test_helpers(machine: Vm) -> None:
     """Copy tests/shared, and the libraries that it imports, to /opt/tests."""
-    libraries = ("pytest", "_pytest", "py.py", "pluggy", "iniconfig", "packaging", "pygments", "psutil")
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w:gz") as tar:
-        folder = Path(pytest.__file__).parents[1]
-        for path in (*SCRIPTS.parent.glob("*.py"), *(folder / name for name in libraries)):
-            tar.add(path, path.name, filter=lambda file: None if "__pycache__" in file.name else file)
+        add_test_helpers(tar)
     encoded = base64.b64encode(archive.getvalue()).decode()
     machine.shell("mkdir -p /opt/tests; base64 -d | tar -xz -C /opt/tests", input=encoded)
 

@@ -15,6 +15,8 @@ import asyncio
 import base64
 import json
 import subprocess
+import sysconfig
+import tarfile
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -51,6 +53,14 @@ def image_of(root: Path, *, zfs: bool = False, full: bool = False) -> VmImage:
     """
     with exclusive_lock(cache_dir() / "images" / "apt", lambda line: None):
         return vm_image.build(root, zfs=zfs, full=full)
+
+
+def add_test_helpers(tar: tarfile.TarFile) -> None:
+    """Add tests/shared, and the libraries that it imports, to an archive for a machine."""
+    libraries = ("pytest", "_pytest", "py.py", "pluggy", "iniconfig", "packaging", "pygments", "psutil")
+    folder = Path(sysconfig.get_path("purelib"))
+    for path in (*_STORE.parent.glob("*.py"), *(folder / name for name in libraries)):
+        tar.add(path, path.name, filter=lambda file: None if "__pycache__" in file.name else file)
 
 
 class VmError(KvorumError):
