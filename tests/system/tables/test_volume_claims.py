@@ -289,6 +289,8 @@ ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
 ONLY_BASES = {"operations/vm/images/bases.py"}
 """This module removes only images' bases, which guests/test_launch.py tries with and without clones."""
+ONLY_ROOTS = {"operations/container/image_change.py"}
+"""This module needs the root volume of an OCI image, so together/test_container_images.py tries a claim."""
 
 
 # The claims
@@ -641,7 +643,8 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
         if callee.endswith("volumes.remove")
         or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
-    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_TEMPLATES, *ONLY_NEW, *ONLY_SHARED, *ONLY_BASES}
+    apart = ONLY_BACKUPS | ONLY_TEMPLATES | ONLY_NEW | ONLY_SHARED | ONLY_BASES | ONLY_ROOTS
+    assert removers == {*COMMANDS, *apart}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:

@@ -78,6 +78,15 @@ async def test_data_on_the_root_moves_to_a_volume_that_all_images_share(cluster:
         await update(cluster, 5, prune=1)
 
 
+async def test_pruning_keeps_a_root_volume_that_another_guest_uses(cluster: ThreeNodes) -> None:
+    await create(cluster, ostemplate=image(cluster, 1), start=1)
+    first = config(cluster).disks["rootfs"].volume
+    await update(cluster, 2)
+    await cluster.store.write("nodes/n1/lxc/201.conf", f"unused0: {first}\n")
+    await update(cluster, 3, prune=1)
+    assert release(cluster) == 3 and cluster.image("n1", first).exists()
+
+
 async def test_a_container_without_a_record_keeps_its_values_and_can_go_back(cluster: ThreeNodes) -> None:
     await create(cluster, storage="shared", ostemplate=image(cluster, 1), start=1)
     path(cluster, ".kvorum-image").unlink()
