@@ -10,7 +10,7 @@ from kvorum.operations.vm.images import catalogue
 
 def test_the_shipped_entries_are_valid_and_ubuntus_key_is_the_published_one(tmp_path: Path) -> None:
     images = catalogue.images(catalogue.SHIPPED.read_text())
-    assert [each.error for each in images.values()] == [""] * 6
+    assert [each.error for each in images.values()] == [""] * 7
     assert all((each.source.url or each.source.list).startswith("https://") for each in images.values())
     key = images["ubuntu"].source.key_file
     command = ["gpg", "--no-autostart", "--homedir", str(tmp_path), "--with-colons", "--show-keys", str(key)]

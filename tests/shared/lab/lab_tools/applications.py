@@ -10,6 +10,7 @@ import hashlib
 import re
 import subprocess
 from pathlib import Path
+from typing import Any
 
 from image_servers import entry, oci_archive, tar_of
 
@@ -70,7 +71,9 @@ def _nginx(root: Path, release: int) -> bytes:
     return _image(base, "nginx", release, config, [SITE, "/var/lib/nginx"], '#!/bin/sh\nexec "$@"\n')
 
 
-def _image(base: bytes, user: str, release: int, config: dict, folders: list[str], start: str) -> bytes:
+def _image(
+    base: bytes, user: str, release: int, config: dict[str, Any], folders: list[str], start: str
+) -> bytes:
     """The user owns ``folders``. The first of them is the volume."""
     texts = {
         "etc/passwd": f"root:x:0:0::/root:/bin/sh\n{user}:x:{_UID}:{_UID}::/:/bin/sh\n",
