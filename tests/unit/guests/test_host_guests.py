@@ -343,7 +343,9 @@ async def test_a_tenant_holds_up_neither_the_boot_nor_the_shutdown_for_long(
     for vmid, startup in enumerate(("0,up=50,down=9000", "1,up=9000", "2,up=700,down=9000", "3", "4"), 100):
         await world.guest(vmid, f"onboot: 1\nstartup: {startup}\n")
     monkeypatch.setattr(ordered, "clock", AsyncMock())
-    steps = [line.split()[:3] for line in (await world.up()).lines if not line.startswith("VM ")]
+    reason, *lines = (await world.up()).lines
+    assert reason.endswith("delays other guests by at most 60 s")
+    steps = [line.split()[:3] for line in lines if not line.startswith("VM ")]
     assert [" ".join(step[1:]) for step in steps] == [
         "VM 100", "50 s", "VM 101", "10 s", "VM 102", "700 s", "VM 103", "8290 s", "VM 104",
     ]  # fmt: skip
