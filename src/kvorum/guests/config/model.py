@@ -48,6 +48,7 @@ class GuestConfig(ABC):
     """The errors in the guest's current settings and in its pending changes."""
     version: int | None = field(default=None, compare=False)
     """The version that the file had in the cluster's store when it was read. Edited copies inherit it."""
+    _disks: dict[str, Disk] | None = field(default=None, init=False, compare=False, repr=False)
 
     @classmethod
     def parse(cls, vmid: int, text: str, file: str = "", version: int | None = None) -> Self:
@@ -118,6 +119,8 @@ class GuestConfig(ABC):
 
         The drives whose keys are in ``destroy`` get no ``unused`` entry.
         """
+        if not (changes or delete):
+            return self
         foreign = {key for key, disk in self.disks.items() if is_foreign(self.vmid, disk)}
         own_settings = {key: value for key, value in self.settings.items() if key not in foreign}
         unused = kept_volumes(own_settings, delete - destroy, changes, self.ignored)
@@ -216,8 +219,11 @@ class GuestConfig(ABC):
     @property
     def disks(self) -> dict[str, Disk]:
         """All drives by key, sorted by bus and number. Includes CD drives, ``efidisk0`` and ``tpmstate0``."""
-        by_key = {key: Disk.parse(value) for key, value in self.settings.items() if is_disk_key(key)}
-        return dict(sorted(by_key.items(), key=lambda item: sort_key(item[0])))
+        if (disks := self._disks) is None:
+            keys = sorted(filter(is_disk_key, self.settings), key=sort_key)
+            disks = {key: Disk.parse(self.settings[key]) for key in keys}
+            object.__setattr__(self, "_disks", disks)
+        return dict(disks)
 
     @property
     def unused(self) -> dict[str, Disk]:

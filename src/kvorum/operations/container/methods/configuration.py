@@ -204,8 +204,9 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     """
     manager = ctx.service(GuestManager)
     config = manager.registry.container_config(p.vmid)
-    settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), config.applied().cards)
-    settings = with_host_managed(settings, config.applied())
+    applied = config.applied()
+    settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), applied.cards)
+    settings = with_host_managed(settings, applied)
     delete, revert = frozenset(words(p.delete)) | emptied(p, _CONFIG_OWN, SCHEMA), frozenset(words(p.revert))
     if raw := sorted(key for key in delete if key.split(".")[0] == "lxc"):
         raise ParameterError({"delete": f"'{raw[0]}' is a raw line; edit /etc/pve/lxc/{p.vmid}.conf as root"})
