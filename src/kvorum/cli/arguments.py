@@ -55,7 +55,7 @@ COMMON = {
     "--noheader <1|0>": "Print tables without the names of the columns.",
     "--human-readable <1|0>": "With 0, tables show sizes and times as plain numbers.",
     "--quiet <1|0>": "Print only errors.",
-    "--verbose <1|0>": "Print more details, if the command has any.",
+    "--verbose <1|0>": "Print more details, such as the whole log of a task.",
 }
 """The options that every command accepts, with their descriptions."""
 _LISTS = frozenset((

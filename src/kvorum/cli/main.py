@@ -247,12 +247,20 @@ class _Run:
 
             self.started_task = True
             if self._program != "pvesh" or presentation.format == "text":
-                return follow(client, answer, quiet=presentation.quiet, log_stream=log_stream)
+                return follow(
+                    client,
+                    answer,
+                    quiet=presentation.quiet,
+                    verbose=presentation.verbose,
+                    log_stream=log_stream,
+                )
             # Programs read the answer from stdout, so the task's lines go to stderr.
             from kvorum.cli.output import render
 
             print(render(entry, answer, presentation), end="", flush=True)
-            return follow(client, answer, quiet=presentation.quiet, log_stream=sys.stderr)
+            return follow(
+                client, answer, quiet=presentation.quiet, verbose=presentation.verbose, log_stream=sys.stderr
+            )
         if not presentation.quiet:
             from kvorum.cli.output import render, result_warnings
 

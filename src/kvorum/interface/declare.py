@@ -273,7 +273,7 @@ class TaskLog(Protocol):
     """The log of a running task. Its lines reach the log file, the web page and the terminal."""
 
     def line(self, text: str) -> None:
-        """Append one line to the task's log."""
+        """Append one line to the task's log. ``core/task_lines.py`` marks it as a detail or a result."""
         ...
 
     def warn(self, text: str) -> None:
@@ -317,6 +317,8 @@ class Work:
     It must free the resources that ``run`` would have freed.
     """
     detached: Detached | None = None
+    result: str = ""
+    """What a terminal says after a success, for a task whose log has no line that says it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,10 +39,15 @@ class Notice(TypedDict):
 
 
 class Line(TypedDict):
-    """A line of a task's log. ``n`` counts from 1."""
+    """A line of a task's log. ``n`` counts from 1.
+
+    ``role`` is step (the default), detail or result. A terminal prints ``shown`` in place of ``t``.
+    """
 
     n: int
     t: str
+    role: NotRequired[str]
+    shown: NotRequired[str]
 
 
 class Progress(TypedDict):

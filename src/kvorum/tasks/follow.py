@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
 from kvorum.core import clock
 from kvorum.core.error_codes import Cause
+from kvorum.core.task_lines import Mark
 from kvorum.tasks.record import TaskRecord
 
 READ_BYTES = 128 << 10
@@ -23,6 +24,7 @@ class LogLine:
 
     number: int
     text: str
+    mark: Mark | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +59,7 @@ class Follower:
         file: Path,
         state: Callable[[], tuple[TaskRecord, asyncio.Event | None]],
         unsaved: Callable[[], Sequence[str]],
+        marks: Mapping[str, Mark],
     ) -> None:
         """Start at the beginning of ``file``.
 
@@ -65,6 +68,7 @@ class Follower:
         self._file = file
         self._state = state
         self._unsaved = unsaved
+        self._marks = marks
         self._offset = 0
         self._lines_read = 0
         """The number of lines read from the file."""
@@ -121,7 +125,9 @@ class Follower:
         if len(data) < READ_BYTES:
             texts += self._unsaved()
         events: list[LogEvent] = [
-            LogLine(n, text) for n, text in enumerate(texts, first) if n > self._last_sent_line
+            LogLine(n, text, self._marks.get(text))
+            for n, text in enumerate(texts, first)
+            if n > self._last_sent_line
         ]
         self._last_sent_line = max(self._last_sent_line, first + len(texts) - 1)
         return events

@@ -16,6 +16,7 @@ from types import TracebackType
 from typing import Self
 
 from kvorum.core.error_codes import Cause, cause_of, warning_line
+from kvorum.core.task_lines import Mark, mark_of
 from kvorum.core.whole_lines import append, open_log
 
 log = logging.getLogger(__name__)
@@ -32,6 +33,8 @@ If more lines arrive, the oldest are dropped from memory and remain only in the 
 """
 MAX_CAUSES = 100
 """The most lines of one log whose causes are kept."""
+MAX_MARKS = 2000
+"""The most lines of one log whose marks are kept. A terminal needs only the newest ones."""
 CONTINUATION = "  "
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029]")
 
@@ -62,6 +65,8 @@ class TaskLogFile:
         self.downtime_ms: int | None = None
         self.causes: dict[str, Cause] = {}
         """Maps each line that has a code to its cause."""
+        self.marks: dict[str, Mark] = {}
+        """Maps the latest lines to their marks, except for plain steps."""
 
     def __enter__(self) -> Self:
         return self
@@ -89,6 +94,9 @@ class TaskLogFile:
         parts = [one_line(first), *(f"{CONTINUATION}{one_line(part)}" for part in rest)]
         if (cause := cause_of(text)) is not None and len(self.causes) < MAX_CAUSES:
             self.causes[parts[0]] = cause
+        mark = mark_of(text)
+        for part in parts:
+            self._keep_mark(part, Mark(mark.role) if rest else mark)
         self.size_bytes += sum(len(part.encode(errors="replace")) + 1 for part in parts)
         if self.size_bytes > MAX_BYTES:
             parts.append(f"the log ends here, because it has more than {MAX_BYTES >> 20} MiB")
@@ -110,7 +118,15 @@ class TaskLogFile:
 
     def end(self, line: str) -> None:
         """Write the last line, even if the log is full."""
+        self._keep_mark(line, mark_of(line))
         self._write([line])
+
+    def _keep_mark(self, line: str, mark: Mark) -> None:
+        self.marks.pop(line, None)
+        if mark != Mark():
+            self.marks[line] = Mark(mark.role, one_line(mark.shown))
+        if len(self.marks) > MAX_MARKS:
+            del self.marks[next(iter(self.marks))]
 
     def _write(self, lines: list[str]) -> None:
         """Append ``lines`` to the log file.

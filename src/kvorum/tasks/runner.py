@@ -15,6 +15,7 @@ from kvorum.core.current_task import logging_to
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
+from kvorum.core.task_lines import Mark, result
 from kvorum.interface import ROOT, Detached, Identity, Work
 from kvorum.tasks.archive import Archive, ends_with_newline
 from kvorum.tasks.follow import Follower
@@ -90,6 +91,8 @@ class TaskRunner:
         self._recent: list[TaskRecord] = []
         self._unsaved: dict[Upid, tuple[str, ...]] = {}
         """The log lines that could not be written to disk, by UPID. Only recently ended tasks are kept."""
+        self._marks: dict[Upid, Mapping[str, Mark]] = {}
+        """The marks in the logs of running and recently ended tasks."""
         self._resumers: dict[str, Callable[[int], Work]] = {}
         self._left: list[tuple[TaskRecord, int]] = []
         """The detached tasks that no daemon follows at the moment, each with the length of its log."""
@@ -165,6 +168,7 @@ class TaskRunner:
             lambda: self._wake_followers(upid),
             self._report_disk_error,
         )
+        self._marks[upid] = file.marks
         task = asyncio.create_task(self._run(upid, work, file), name=str(upid))
         self._running[upid] = _Running(TaskRecord(upid), task, file, work.on_polled, work.detached)
         if work.detached is not None:
@@ -224,7 +228,12 @@ class TaskRunner:
             running = self._running.get(parsed)
             return (running.record, running.changed) if running else (self.find(upid), None)
 
-        return Follower(self._archive.log_file(parsed), state, lambda: self._lines_unsaved(parsed))
+        return Follower(
+            self._archive.log_file(parsed),
+            state,
+            lambda: self._lines_unsaved(parsed),
+            self._marks.get(parsed, {}),
+        )
 
     async def lines(self, upid: str) -> list[str]:
         """Returns all lines of a task's log, including those that could not be written to disk.
@@ -308,7 +317,8 @@ class TaskRunner:
             record = replace(
                 ended, failure=failure, cause=cause, downtime_ms=downtime_ms, line_causes=file.causes
             )
-            file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
+            last = f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}"
+            file.end(result(last, work.result) if record.succeeded and work.result else last)
         self._end(record)
 
     def _cancel_status(self, upid: Upid) -> str:
@@ -335,6 +345,8 @@ class TaskRunner:
         running = self._running.pop(record.upid)
         running.record = record
         self._recent.insert(0, record)
+        for forgotten in self._recent[RECENT * 2 :]:
+            self._marks.pop(forgotten.upid, None)
         del self._recent[RECENT * 2 :]
         if running.file.unsaved:
             self._unsaved[record.upid] = running.file.unsaved

@@ -4011,7 +4011,7 @@ export interface Events {
     cause?: { code: string; values: { [key: string]: string | number } };
     downtime_ms?: number;
   };
-  log: { n: number; t: string };
+  log: { n: number; t: string; role?: string; shown?: string };
   progress: { progress: number; doing: string };
   end: {
     exitstatus: string;

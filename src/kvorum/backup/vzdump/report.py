@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from kvorum.backup.worker.jobs import Notice, Packed, Progress
+from kvorum.core.task_lines import prefixed
 from kvorum.interface import TaskLog
 from kvorum.tasks.log_file import one_line
 
@@ -26,7 +27,7 @@ class InfoLog:
 
     def line(self, text: str) -> None:
         """Append a line of information."""
-        self._append(f"INFO: {text}")
+        self._append(prefixed("INFO: ", text))
 
     def error(self, text: str) -> None:
         """Append a line about a failure."""

@@ -269,8 +269,11 @@ def _frame(name: str, data: object, last_id: bytes = b"") -> bytes:
 
 def _task_frame(event: LogEvent) -> bytes:
     match event:
-        case LogLine(number, text):
-            return _frame("log", Line(n=number, t=text), str(number).encode())
+        case LogLine(number, text, mark):
+            line = Line(n=number, t=text)
+            if mark is not None:
+                line["role"], line["shown"] = mark.role, mark.shown or text
+            return _frame("log", line, str(number).encode())
         case LogProgress(fraction, doing):
             return _frame("progress", Progress(progress=fraction, doing=doing))
         case LogEnd(status, endtime, cause):
