@@ -168,6 +168,8 @@ class _Run:
             client = Client(node_paths().daemon_socket)
             if (status := cluster_update.run(client, entry.name, parsed.parameters)) is not None:
                 return status
+        if entry.output == "timeline":
+            return self._timeline(entry, parsed.parameters, parsed.presentation)
         if parsed.parameters.get("archive") == "-":
             from kvorum.cli import backup_pipe
 
@@ -214,6 +216,25 @@ class _Run:
         return self._finish(
             client, entry, answer, presentation._replace(columns=entry.method.columns), log_stream
         )
+
+    def _timeline(
+        self, entry: Entry, parameters: dict[str, str | list[str]], presentation: Presentation
+    ) -> int:
+        """List a guest's timeline, or follow the tasks of an action."""
+        from kvorum.cli import timeline
+
+        options = {name: str(value) for name, value in parameters.items()}
+        if not (action := timeline.action_of(options)):
+            parameters.pop("yes", None)
+            return self._call(entry, parameters, presentation)
+        client, task = (
+            Client(node_paths().daemon_socket),
+            entry._replace(method=entry.method._replace(task=True)),
+        )
+        for call in timeline.prepare(client, action, options):
+            if status := self._finish(client, task, client.call(*call), presentation):
+                return status
+        return 0
 
     def _pvesh(self, command: str, words: list[str]) -> int:
         from kvorum.cli import pvesh

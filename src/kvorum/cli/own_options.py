@@ -33,7 +33,21 @@ _WITHOUT_EFFECT: Mapping[str, Mapping[str, str]] = {
 }
 """Options that are accepted and do nothing, with the reason."""
 _DETACH = {"type": "boolean", "description": "Return at once, instead of following the update."}
+_TIMELINE = {
+    "go-back": {"description": "Go back to the entry with this id. A running guest is shut down first."},
+    "clone": {"description": "Make a new guest from the entry with this id."},
+    "delete": {"description": "Delete the entry with this id."},
+    "place": {"description": "Use or delete a backup only on this node or storage."},
+    "newid": {"type": "integer", "description": "The clone's id. Default: the next free one."},
+    "storage": {"description": "The storage for the disks of a backup, or of a snapshot's clone."},
+    "start": {"type": "boolean", "description": "Start the guest after going back. Default: if it ran."},
+    "source-is-off": {"type": "boolean", "description": "Confirm that the guest's lost node is off."},
+    "force": {"type": "boolean", "description": "Delete a copy even if it may be the guest's last one."},
+    "yes": {"type": "boolean", "description": "Don't ask before going back or deleting."},
+}
 OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
+    "qm timeline": _TIMELINE,
+    "pct timeline": _TIMELINE,
     **{
         name: {
             option: {

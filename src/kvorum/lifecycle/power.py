@@ -8,16 +8,20 @@ request to HA.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 
-from kvorum.core.errors import Failure
+from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import GuestConfigError, WritesLost
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
 
+SWITCH_OFF_S = 60.0
+SHUTDOWN = "Shut a running guest down first, and stop it after a minute. This needs VM.PowerMgmt."
+"""The description of the parameter ``shutdown``."""
 _MANY_GUESTS = (Origin.BULK, Origin.HOST)
 """The origins that skip a guest which is already in the wanted state."""
 
@@ -61,6 +65,34 @@ async def start(
 ) -> None:
     """Start a guest as the last step of another task, such as a restore. Raises ``KvorumError``."""
     await submit(manager, Operation(Kind.START, vmid, origin, who=who)).run(log)
+
+
+async def switch_off(manager: GuestManager, vmid: int, who: str, log: TaskLog) -> bool:
+    """End a guest that goes back to an earlier state. Returns whether it ran. Raises ``KvorumError``."""
+    if manager.running(vmid) is None:
+        return False
+    log.line(f"shutting {manager.label(vmid)} down")
+    operation = Operation(Kind.SHUTDOWN, vmid, Origin.USER, who=who, timeout=SWITCH_OFF_S, force=True)
+    await submit(manager, operation).run(log)
+    return True
+
+
+@contextlib.asynccontextmanager
+async def switched_off(
+    manager: GuestManager, vmid: int, who: str, log: TaskLog, *, wanted: bool
+) -> AsyncIterator[None]:
+    """Like ``switch_off``, if ``wanted``. If the block fails and leaves no lock, the guest starts again."""
+    has_run = wanted and await switch_off(manager, vmid, who, log)
+    try:
+        yield
+    except KvorumError:
+        try:
+            if has_run and not manager.registry.lock(vmid):
+                log.line(f"starting {manager.label(vmid)} again")
+                await start(manager, vmid, who, log)
+        except KvorumError as error:
+            log.warn(f"{manager.label(vmid)} stays off: {error}")
+        raise
 
 
 def _reason_to_skip(manager: GuestManager, operation: Operation) -> str:

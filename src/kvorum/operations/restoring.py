@@ -50,6 +50,8 @@ class RestoreOptions:
     """The plain text of a ``cipassword`` in ``changes``, by its hash."""
     archive_node: str = ""
     """The node that has the backup. If empty, the restoring node has it."""
+    shutdown: bool = False
+    """Whether to shut down the guest that is overwritten."""
 
 
 class Restoring(ABC):

@@ -69,7 +69,7 @@ MISSING = {
 NO_LOOKUP = re.compile(
     # Lists of subpaths, and lists that are empty for an unknown VM.
     r"GET .*((qemu|lxc)/{vmid}(/agent|/status|/firewall.*)?|{snapname}|{service}|{upid}|/rrddata)"
-    r"|GET .*/copies/{vmid}"
+    r"|GET .*/(copies/{vmid}|{vmid}/timeline)"
     r"|GET .*/{pci-id-or-mapping}"
     r"|GET /nodes/{node}/(replication/{id}|storage/{storage})"
     # This PUT creates the device, and removing a missing volume succeeds.

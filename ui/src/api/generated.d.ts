@@ -1903,6 +1903,60 @@ export interface Answers {
   "DELETE /kvorum/firewall/trial": { data: null };
   "GET /kvorum/firewall/trial": { data: { user: string; seconds: number } | null };
   "POST /kvorum/firewall/trial": { data: null };
+  "GET /kvorum/guests": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/guests/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/guests/{}/timeline": {
+    data: {
+      entries: Array<{
+        id: string;
+        kind: "snapshot" | "restore-point" | "last-state" | "disks" | "backup";
+        time: number;
+        places: Array<{
+          node: string;
+          storage?: string;
+          shared?: 0 | 1;
+          volid?: string;
+          protected?: 0 | 1;
+          verification?: { state: "ok" | "failed"; time: number; text: string };
+        }>;
+        actions: Array<"go-back" | "clone" | "files" | "delete">;
+        size: number;
+        at_most?: 0 | 1;
+        notes?: string;
+        snapshot?: string;
+        parent?: string;
+        memory?: 0 | 1;
+        copy?: {
+          copy?: string;
+          kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown" | "primary";
+          node: string;
+          time?: number;
+          disks?: string;
+          lacks?: string;
+          note?: string;
+          remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone";
+          job?: string;
+          origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
+          primary?: 0 | 1;
+          last?: 0 | 1;
+          newest?: 0 | 1;
+          size?: number;
+          recorded?: string;
+        };
+        in_place?: 0 | 1;
+        earlier?: 0 | 1;
+      }>;
+      unseen: Array<{
+        node?: string;
+        storage?: string;
+        reason: "offline" | "silent" | "too-old";
+        recorded?: string;
+      }>;
+      node?: string;
+      type?: "qemu" | "lxc";
+      parent?: string;
+    };
+  };
   "GET /kvorum/links": {
     data: {
       links: Array<{

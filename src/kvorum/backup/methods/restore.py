@@ -5,6 +5,7 @@ from __future__ import annotations
 from pydantic import Field
 
 from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
+from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.parameters import GuestPath
 from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptions, Restoring
 
@@ -12,6 +13,7 @@ from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptio
 class RestoreParameters(GuestPath):
     archive: str = Field(description="The volume id of the backup. Root may also use the path of a file.")
     archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
+    shutdown: Boolean = Field(False, description=SHUTDOWN)
     storage: StorageName | None = Field(
         None,
         description="The storage for all disks. By default, each disk is restored to its original storage.",
@@ -43,5 +45,6 @@ async def restore(ctx: Context, p: RestoreParameters) -> Work:
     options = RestoreOptions(
         p.vmid, p.archive, p.storage or "", unique=p.unique, force=p.force, start=p.start,
         live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit, archive_node=p.archive_node or "",
+        shutdown=p.shutdown,
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)

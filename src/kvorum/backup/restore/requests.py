@@ -39,6 +39,8 @@ class RestoreWork(Restoring):
             start=options.start,
         )  # fmt: skip
         check_target(ctx, request)
+        if options.shutdown:
+            ctx.require(request.path, "VM.PowerMgmt")
         if config is None:
             if options.force and registry.owner(vmid) is not None:
                 registry.file(vmid)  # the error names the VM's node

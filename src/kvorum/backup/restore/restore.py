@@ -108,7 +108,7 @@ class Restores:
         self, options: RestoreOptions, archive: Archive | RemoteArchive, mac_prefix: str = MAC_PREFIX
     ) -> Prepared:
         """Read the archive, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
-        await self._check_target_vmid(options)
+        await self._check_target_vmid(options, may_run=options.shutdown)
         if isinstance(archive, RemoteArchive):
             content = archive.examined.content
         else:
@@ -158,7 +158,8 @@ class Restores:
         for warning in prepared.plan.warnings:
             log.warn(warning)
         restoring = Operation(Kind.RESTORE, vmid, origin, who=who)
-        async with self._manager.gate.hold(restoring):
+        off = power.switched_off(self._manager, vmid, who, log, wanted=options.shutdown and options.force)
+        async with off, self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
             async with (
@@ -191,7 +192,7 @@ class Restores:
         if options.start and not options.live:
             await power.start(self._manager, vmid, who, log, origin)
 
-    async def _check_target_vmid(self, options: RestoreOptions) -> VmConfig | None:
+    async def _check_target_vmid(self, options: RestoreOptions, *, may_run: bool = False) -> VmConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
 
         Returns the configuration of the guest that will be overwritten, or ``None`` if the id is free.
@@ -217,7 +218,7 @@ class Restores:
                 f"'{owner}'; choose another id, or overwrite it with --force"
             ).because(ErrorCode.GUEST_ID_TAKEN, vmid=vmid, node=owner)
         removal = Removal(self._manager, self._storages, self._unfinished)
-        await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))
+        await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER), may_run=may_run)
         return self._manager.registry.vm_config(vmid)
 
     def _source_storage(self, archive: Archive) -> StorageKind | None:

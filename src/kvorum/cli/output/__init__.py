@@ -77,6 +77,7 @@ _PRINTERS = {
     "pveum ticket": "access:ticket",
     "pveum user token add": "boxes:table",
     "pveum user token modify": "boxes:table",
+    "timeline": "timeline:listing",
     "task log": "plain:log_lines",
     "text": "plain:text",
     "key value": "plain:key_value",

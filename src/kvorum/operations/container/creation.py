@@ -70,6 +70,8 @@ class Plan:
     """The firewall rules in the backup, or ``None`` if the replaced container keeps its own."""
     qcow2: frozenset[str] = frozenset()
     """See ``NewVolumes``."""
+    shutdown: bool = False
+    """Whether to shut down the container that is replaced."""
 
 
 def with_macs(
@@ -146,7 +148,7 @@ class Creation:
         if refusal := refusal_by_peers(ctx.store, config.text("env")):
             raise ParameterError({"env": refusal})
         operation = Operation(kind, vmid, Origin.USER, who=who)
-        await self._check_id(plan, operation)
+        await self._check_id(plan, operation, may_run=plan.shutdown)
         self._manager.gate.check(operation)
         new = NewVolumes(self._storages, self._volumes, vmid, config.settings, plan.qcow2)
         if ROOT not in new.wanted:
@@ -158,7 +160,8 @@ class Creation:
         async def run(log: TaskLog) -> None:
             if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):
                 log.line(f"{config.label}: these permissions already exist: {'; '.join(rights)}")
-            async with self._manager.gate.hold(operation):
+            off = power.switched_off(self._manager, vmid, who, log, wanted=plan.shutdown)
+            async with off, self._manager.gate.hold(operation):
                 await self._check_id(plan, operation)
                 await self._create(plan, operation, new, log)
                 if plan.is_restore and plan.replaces is not None:
@@ -183,13 +186,13 @@ class Creation:
         else:
             await templates.make(vmid, who=self._ctx.identity.name, log=log)
 
-    async def _check_id(self, plan: Plan, operation: Operation) -> None:
+    async def _check_id(self, plan: Plan, operation: Operation, *, may_run: bool = False) -> None:
         """Raise ``KvorumError`` unless the id is free, or has the container that the plan may replace."""
         if plan.replaces is None:
             self._manager.registry.check_free(operation.vmid, GuestType.CONTAINER)
             self._manager.check_unused(operation.vmid)
         else:
-            await Removal(self._manager, self._storages, self._unfinished).check(operation)
+            await Removal(self._manager, self._storages, self._unfinished).check(operation, may_run=may_run)
             self._manager.registry.file_of(plan.replaces)  # the rights were checked against this version
 
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:

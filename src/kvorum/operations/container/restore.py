@@ -98,6 +98,8 @@ async def work(
     present = registry.container_config(vmid) if options.force and registry.owner(vmid) else None
     request = Request(Kind.RESTORE, vmid, present, source=vmid, pool=options.pool, type=GuestType.CONTAINER)
     check_target(ctx, request)
+    if options.shutdown:
+        ctx.require(request.path, "VM.PowerMgmt")
     if present is not None and (password or ssh_keys):
         ctx.require(request.path, "VM.Allocate")
     backup, identity = await _source(ctx, options)
@@ -139,7 +141,7 @@ async def work(
     plan = Plan(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
-        firewall=filter.rules, qcow2=restored.qcow2,
+        firewall=filter.rules, qcow2=restored.qcow2, shutdown=options.shutdown and present is not None,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 

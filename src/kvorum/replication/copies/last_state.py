@@ -256,15 +256,16 @@ class LastStates(Keeper):
 
     async def _add(self, state: LastState) -> None:
         """Write the record of a new last state, whose volumes have just its content."""
-        size = 0
+        state = msgspec.structs.replace(state, size=await self._size(state.all_volumes), has_tenures=True)
+        await self._change(self._intent(state).write, state)
+
+    async def _size(self, volumes: Iterable[str]) -> int:
+        """Returns the bytes of data in volumes, or 0 if that is unknown."""
         with contextlib.suppress(StorageError, TimeoutError):
             async with asyncio.timeout(CONTENT_DEADLINE_S):
-                disks = {
-                    id: await self._storages.of(id).size(id) for id in map(VolumeId.parse, state.all_volumes)
-                }
-                size = sum([await self._storages.volumes.data_bytes(*each) for each in disks.items()])
-        state = msgspec.structs.replace(state, size=size, has_tenures=True)
-        await self._change(self._intent(state).write, state)
+                disks = {id: await self._storages.of(id).size(id) for id in map(VolumeId.parse, volumes)}
+                return sum([await self._storages.volumes.data_bytes(*each) for each in disks.items()])
+        return 0
 
     async def _free_name(self, vmid: int, at: float) -> str:
         """Returns a name for a new last state. Two states may have the same time."""
@@ -466,13 +467,14 @@ class LastStates(Keeper):
         snapshotted = {
             key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
         }
+        size = 0 if await self._recorded(record) else await self._size(record.volumes.values())
         if unchanged:
-            await self._change(self._write_record, record, snapshotted, unchanged)
+            await self._change(self._write_record, record, snapshotted, unchanged, size)
         volumes = dict[str, str]()
         for key, old, new in reusable:
             if key in to_snapshot:
                 snapshotted[key] = volumes[key] = str(new)
-                await self._change(self._write_record, record, snapshotted, unchanged)
+                await self._change(self._write_record, record, snapshotted, unchanged, size)
                 await self._snapshot_and_rename(record.vmid, old, new, record.last_state)
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
@@ -727,9 +729,9 @@ class LastStates(Keeper):
         return [state for _, state in found if isinstance(state, LastState)]
 
     def _write_record(
-        self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
+        self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str], size: int
     ) -> None:
-        intent = self._intent(new := self._new(record))
+        intent = self._intent(new := msgspec.structs.replace(self._new(record), size=size))
         intent.write(
             msgspec.structs.replace(intent.read() or new, volumes=volumes, unchanged_volumes=unchanged)
         )

@@ -111,14 +111,17 @@ class Recoveries:
             config = parse_config(vmid, disks)
         return Original(config, copy.volumes, f"'{id}'")
 
-    async def permit(self, vmid: int, copy: KeptCopy, *, confirmed: bool, gives_up: bool = False) -> Survey:
+    async def permit(
+        self, vmid: int, copy: KeptCopy, *, confirmed: bool, gives_up: bool = False, shuts_down: bool = False
+    ) -> Survey:
         """Raise ``KvorumError`` unless the guest may switch to a copy now. Changes nothing.
 
         ``confirmed`` means that the administrator says that the lost nodes are off. With ``gives_up``, the
-        caller will first end a guest whose disk has failed.
+        caller will first end a guest whose disk has failed, and with ``shuts_down`` any guest.
         """
         survey = await self._survey_when_idle(vmid)
         survey = survey.given_up() if gives_up else survey
+        survey = survey.ended() if shuts_down else survey
         if refusal := survey.refusal(copy, confirmed=confirmed):
             raise ReplicationError(refusal)
         holding = survey.holdings[self._store.node]

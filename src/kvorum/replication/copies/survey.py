@@ -214,7 +214,11 @@ class Survey:
 
     def given_up(self) -> Survey:
         """Returns the survey as it will be once a guest with a failed disk has been ended."""
-        if (holding := self.holdings.get(self.owner)) is None or not holding.failure:
+        return self.ended() if self.holdings.get(self.owner, Holding()).failure else self
+
+    def ended(self) -> Survey:
+        """Returns the survey as it will be once the guest's node has ended the guest."""
+        if (holding := self.holdings.get(self.owner)) is None:
             return self
         ended = msgspec.structs.replace(holding, runs=False, is_busy=False)
         return replace(self, holdings={**self.holdings, self.owner: ended})

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Annotated, Literal, NotRequired, TypedDict, cast
+from typing import Annotated
 
 import msgspec
 from pydantic import Field, field_validator
@@ -27,30 +27,34 @@ from kvorum.interface import (
     Context,
     NodeName,
     NodeOnly,
+    OnBehalf,
     Parameters,
+    Peers,
     Privilege,
     TaskLog,
     Vmid,
     Where,
     Work,
     method,
+    on_behalf_of,
 )
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.volumes.unfinished import Unfinished
-from kvorum.replication.copies import clone, primary, rights
-from kvorum.replication.copies.deletion import Deletion, has_job, is_primary, risk
+from kvorum.replication.copies import clone, rights
+from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.listing import rows_of
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.copies.survey import DISKS, REASONS, KeptCopy, Survey
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.replicas import ASIDE, ReplicationError
+from kvorum.replication.copies.row import CopyRow
+from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store.node_versions import check_peers, node_versions
+from kvorum.tasks.remote import wait_for_task
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
@@ -70,6 +74,10 @@ class ListParameters(CopiesParameters):
 
 class HoldingParameters(CopiesParameters):
     node: NodeName
+
+
+class ShutDownParameters(OnBehalf):
+    vmid: Vmid
 
 
 class CopyParameters(CopiesParameters):
@@ -103,6 +111,7 @@ class CopyOrJobParameters(CopyParameters):
 
 class RecoverParameters(CopyOrJobParameters):
     source_is_off: SourceIsOff = False
+    shutdown: Boolean = Field(False, description=power.SHUTDOWN)
     start: Boolean = Field(True, description="Start the VM afterwards.")
 
 
@@ -130,41 +139,6 @@ class DeleteParameters(CopyOrJobParameters):
     force: Boolean = Field(False, description="Delete the copy even if it may be the VM's last one.")
 
 
-Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
-Remark = Literal[
-    "present", "foreign", "orphaned", "outdated", "neglected", "in-sync", "extra",
-    "ahead", "spare", "doubted", "differs", "undone",
-]  # fmt: skip
-
-
-class CopyRow(TypedDict):
-    """A copy of a VM's disks. ``lacks`` has the keys of missing disks, and the word ``snapshots``.
-
-    ``primary`` marks the VM's present disks, and ``last`` a copy that is deleted only with ``force``.
-    ``size`` is roughly the number of bytes that the deletion of an earlier restore point frees. For a last
-    state, it is all its data, of which a snapshot shares some with its volume. While the primary's node does
-    not answer, ``newest`` marks the best copy to start from.
-    For a node that does not answer, ``recorded`` names its replicas and last states.
-    """
-
-    copy: NotRequired[str]
-    kind: Literal["replica", "restore-point", "last-state", "disks", "unknown", "primary"]
-    node: str
-    time: NotRequired[int]
-    disks: NotRequired[str]
-    lacks: NotRequired[str]
-    note: NotRequired[str]
-    remark: NotRequired[Remark]
-    """A code for ``note``."""
-    job: NotRequired[str]
-    origin: NotRequired[Origin]
-    primary: NotRequired[bool]
-    last: NotRequired[bool]
-    newest: NotRequired[bool]
-    size: NotRequired[int]
-    recorded: NotRequired[str]
-
-
 @method(
     "GET",
     _PATH,
@@ -177,82 +151,7 @@ async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
     These are the replicas with their restore points, the last states, and disks that the VM has left behind.
     A node that does not answer has a row of the kind 'unknown'.
     """
-    inventory = ctx.service(Inventory)
-    survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
-    announced = FreshnessReader(ctx.store).copies().get(p.vmid, {})
-    rows: list[CopyRow] = []
-    newest = survey.newest
-    for copy in survey.copies:
-        if not rights.may_use(ctx, p.vmid, copy, "VM.Audit"):
-            continue
-        same = (each for each in announced.get(copy.node, ()) if each.job == copy.job)
-        ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
-        loses = config is not None and tree.snapshots(config).keys() - carried.announced(config, ids)
-        rows.append(_row(survey, copy, lacks_snapshots=bool(loses)))
-        if copy is newest:
-            rows[-1]["newest"] = True
-    if p.primary and survey.disks and not any(row.get("primary") for row in rows):
-        rows.append(_primary_row(survey))
-    unknown = (("offline", survey.offline), ("does not answer", survey.silent))
-    record = primary.stored(ctx.store, p.vmid)
-    for note, nodes in unknown:
-        for node in sorted(nodes):
-            row: CopyRow = {"kind": "unknown", "node": node, "note": note}
-            if survey.is_stale and survey.disks:
-                row["note"] = f"{note}; {survey.unknown(node)}"
-            names = [each.name for each in record.copies if each.node == node] if record else []
-            rows.append(row | {"recorded": " ".join(names)} if names else row)
-    return rows
-
-
-def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
-    origin = _origin(survey, copy)
-    lacks = survey.lacks(copy) + (["snapshots"] if lacks_snapshots and origin != "primary" else [])
-    row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
-    row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(lacks), "origin": origin}
-    if origin == "primary":
-        row |= {"primary": True, "remark": "present", "note": f"the {survey.type.noun}'s present disks"}
-    elif copy.is_foreign:
-        row |= {"remark": "foreign", "note": f"of an earlier {survey.type.noun} with this id"}
-    elif not survey.owner:
-        row |= {"remark": "orphaned", "note": f"the {survey.type.noun} no longer exists"}
-    elif copy.reason in REASONS:
-        row |= {"remark": cast(Remark, copy.reason), "note": f"kept, because {REASONS[copy.reason]}"}
-    elif copy.is_spare:
-        row |= {"remark": "spare", "note": "has no data of its own, and goes when this node has a replica"}
-    elif copy.is_outdated:
-        row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
-    elif origin in ("former-job", "set-aside"):
-        row |= {"remark": "neglected", "note": "no job updates it"}
-    elif copy.session:
-        row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
-        row["time"] = int(survey.now)
-    elif copy.is_ahead:
-        row |= {"remark": "ahead", "note": "was in sync; it is unknown how long after this time"}
-    elif copy.is_extra:
-        row |= {"remark": "extra", "note": "kept until the next run"}
-    if copy.size:
-        row["size"] = copy.size
-    if origin != "primary" and risk(survey, copy):
-        row["last"] = True
-    return row | {"job": copy.job} if copy.job else row
-
-
-def _origin(survey: Survey, copy: KeptCopy) -> Origin:
-    if copy.kind == "disks":
-        return "primary" if is_primary(survey, copy) else "left"
-    if copy.kind == "last-state":
-        return "set-aside" if copy.reason else "failover"
-    if has_job(survey, copy.job, copy.node):
-        return "job"
-    return "set-aside" if int(copy.job.partition("-")[2]) >= ASIDE else "former-job"
-
-
-def _primary_row(survey: Survey) -> CopyRow:
-    node = survey.primary
-    row: CopyRow = {"kind": "primary", "node": node, "origin": "primary", "primary": True}
-    missing = survey.holdings[node].missing if node in survey.holdings else ()
-    return row | {"disks": " ".join(sorted({*survey.disks} - {*missing})), "lacks": " ".join(missing)}
+    return await rows_of(ctx, p.vmid, with_primary=p.primary)
 
 
 @method(
@@ -436,19 +335,54 @@ async def _recover(ctx: Context, p: RecoverParameters) -> Work:
     copy = await copy_to_take_over(ctx, p.vmid, id=id, job=job, start=p.start)
     if manager.registry.owner(p.vmid) is None:
         return await new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
+    if p.shutdown:
+        ctx.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
     gives_up = p.start  # only a start needs the right to switch the guest on and off
-    survey = await recoveries.permit(p.vmid, copy, confirmed=p.source_is_off, gives_up=gives_up)
+    survey = await recoveries.permit(
+        p.vmid, copy, confirmed=p.source_is_off, gives_up=gives_up, shuts_down=p.shutdown
+    )
 
     async def work(log: TaskLog) -> None:
         primaries = ctx.service(FailedPrimaries)
         if gives_up:
             await primaries.give_up(survey, log)
+        if p.shutdown and survey.owner in survey.holdings:
+            with ctx.service(Receiver).replicas.holding(copy.job, copy.id):
+                await _shut_down_on(ctx, survey, log)
         await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
         await primaries.end_ha_error(p.vmid, who)
         if p.start and not manager.registry.config(p.vmid).template:
             await power.start(manager, p.vmid, who, log)
 
     return Work("takeover", str(p.vmid), work)
+
+
+async def _shut_down_on(ctx: Context, survey: Survey, log: TaskLog) -> None:
+    peers, node = ctx.service(Peers), survey.owner
+    log.line(f"shutting {survey.label} down on node '{node}'")
+    path = f"/kvorum/nodes/{node}/copies/{survey.vmid}/shut-down"
+    upid = await peers.call(node, "POST", path, on_behalf_of(ctx.identity))
+    if not (status := await wait_for_task(peers, node, str(upid))).startswith(("OK", "WARNINGS")):
+        raise ReplicationError(f"{survey.label} was not shut down, and keeps its disks: {status}")
+
+
+@method(
+    "POST",
+    "/kvorum/nodes/{node}/copies/{vmid}/shut-down",
+    permission=NodeOnly(),
+    where=Where.NODE,
+    protected=True,
+    task=True,
+)
+async def shut_down(ctx: Context, p: ShutDownParameters) -> Work:
+    """Shut a VM down for a user, so that it can start from a copy."""
+    manager, user = ctx.service(GuestManager), p.context(ctx)
+    user.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
+
+    async def work(log: TaskLog) -> None:
+        await power.switch_off(manager, p.vmid, user.identity.name, log)
+
+    return Work(f"{manager.type_of(p.vmid).tasks}shutdown", str(p.vmid), work)
 
 
 async def copy_to_take_over(

@@ -12,6 +12,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.guests.gate import Kind
 from kvorum.interface import (
     AnyOf,
+    Boolean,
     Command,
     Context,
     LoggedIn,
@@ -24,6 +25,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle import power
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.recovery import Recoveries
@@ -44,6 +47,8 @@ class RollbackParameters(Parameters):
     node: NodeName = Field(description="The node that the VM is on.")
     id: JobId
     point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr copies' lists it.")
+    shutdown: Boolean = Field(False, description=power.SHUTDOWN)
+    start: Boolean = Field(False, description="Start the VM afterwards. This needs VM.PowerMgmt.")
 
 
 class CloneParameters(NewVmParameters):
@@ -89,8 +94,10 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     """Roll the disks of a stopped VM back to a restore point."""
     job, who = _job(ctx, p.id), ctx.identity.name
     check_rights(ctx, Request(Kind.ROLLBACK_TO_POINT, job.vmid))
-    rollback = ctx.service(Rollback)
-    rollback.check(job.vmid)
+    if p.shutdown or p.start:
+        ctx.require(f"/vms/{job.vmid}", "VM.PowerMgmt")
+    rollback, manager = ctx.service(Rollback), ctx.service(GuestManager)
+    rollback.check(job.vmid, may_run=p.shutdown)
     with contextlib.ExitStack() as stack:
         stack.enter_context(ctx.service(Sender).keeping(job, p.point))
         if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
@@ -101,7 +108,10 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
 
     async def work(log: TaskLog) -> None:
         with kept:
-            await rollback.run(job, p.point, who=who, log=log)
+            async with power.switched_off(manager, job.vmid, who, log, wanted=p.shutdown):
+                await rollback.run(job, p.point, who=who, log=log)
+        if p.start:
+            await power.start(manager, job.vmid, who, log)
 
     return Work("replicarollback", str(job.vmid), work)
 

@@ -65,10 +65,10 @@ class Rollback:
             Urgency.BEFORE_GUESTS,
         )
 
-    def check(self, vmid: int) -> GuestConfig:
+    def check(self, vmid: int, *, may_run: bool = False) -> GuestConfig:
         """Check that the guest can be rolled back now, and return its configuration.
 
-        Raises ``KvorumError`` if it can't. Changes nothing.
+        Raises ``KvorumError`` if it can't. Changes nothing. Pass ``may_run`` if a shutdown comes first.
         """
         self._manager.gate.check(Operation(Kind.ROLLBACK_TO_POINT, vmid, Origin.USER))
         config = self._manager.registry.config(vmid)
@@ -79,7 +79,7 @@ class Rollback:
             )
         if config.lock and not self._has_own_lock(config):
             raise locked(vmid, config.lock)
-        if self._manager.running(vmid) is not None:
+        if self._manager.running(vmid) is not None and not may_run:
             raise ReplicationError(
                 f"{config.label} is running; shut it down first: '{config.type.command} shutdown {vmid}'"
             ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)

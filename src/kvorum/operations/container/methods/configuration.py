@@ -35,6 +35,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.clone.template import Templates
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.container import restore
@@ -97,6 +98,7 @@ class ContainerCreateBase(WithSettings):
     )
     restore: Boolean = Field(False, description="Restore the backup in 'ostemplate'.")
     archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
+    shutdown: Boolean = Field(False, description=SHUTDOWN)
     force: Boolean = Field(
         False,
         description="Let the restore replace a stopped container that has this id. Only with 'restore'.",
@@ -171,11 +173,13 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         options = RestoreOptions(
             p.vmid, p.ostemplate, p.storage or "", p.unique, p.force, p.start, pool=p.pool or "",
             rate_kib_s=None if p.bwlimit is None else math.ceil(p.bwlimit), changes=given,
-            archive_node=p.archive_node or "",
+            archive_node=p.archive_node or "", shutdown=p.shutdown,
         )  # fmt: skip
         return await restore.work(ctx, options, p.ignore_unpack_errors, password, keys)
-    if p.archive_node:
-        raise ParameterError({"archive-node": "can only be used with 'restore'"})
+    if p.archive_node or p.shutdown:
+        raise ParameterError(
+            {"shutdown" if p.shutdown else "archive-node": "can only be used with 'restore'"}
+        )
     check_target(ctx, Request(Kind.CREATE, p.vmid, pool=p.pool or "", type=GuestType.CONTAINER))
     registry = ctx.service(GuestManager).registry
     if p.force and registry.owner(p.vmid):

@@ -105,7 +105,12 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     check_may_create(ctx, p.vmid, p.pool, restores=bool(p.archive))
     if p.archive:
         return await _restore_work(ctx, p, p.archive)
-    restore_flags = {"force": p.force, "live-restore": p.live_restore, "archive-node": p.archive_node}
+    restore_flags = {
+        "force": p.force,
+        "live-restore": p.live_restore,
+        "archive-node": p.archive_node,
+        "shutdown": p.shutdown,
+    }
     if misused := [name for name, value in restore_flags.items() if value]:
         raise ParameterError(dict.fromkeys(misused, "can only be used with 'archive'"))
     given = settings_of(p, CREATE_OWN)
@@ -157,7 +162,7 @@ async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work
     options = RestoreOptions(
         p.vmid, archive, p.storage or "", unique=p.unique, force=p.force, start=p.start, live=p.live_restore,
         pool=p.pool or "", rate_kib_s=p.bwlimit, changes=changes, passwords=given_passwords(given, changes),
-        archive_node=p.archive_node or "",
+        archive_node=p.archive_node or "", shutdown=p.shutdown,
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)
 

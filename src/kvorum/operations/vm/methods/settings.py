@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 from pydantic import Field
 
 from kvorum.interface import Boolean, NodeName, StorageName, Vmid
+from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.parameters import (
     SettingsChange,
     SkipLock,
@@ -44,6 +45,7 @@ class CreateBase(WithSettings):
         None, description="The volume id of the backup to restore. Root may also use the path of a file."
     )
     archive_node: NodeName | None = Field(None, alias="archive-node", description=ARCHIVE_NODE)
+    shutdown: Boolean = Field(False, description=SHUTDOWN)
     force: Boolean = Field(
         False, description="Let the restore replace a stopped VM that has this VMID. Only with 'archive'."
     )

@@ -1,0 +1,63 @@
+"""Prints a guest's timeline."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.output.human import moment, size
+
+Json = Mapping[str, Any]
+_UNSEEN = {"offline": "is offline", "silent": "does not answer", "too-old": "needs a newer Kvorum"}
+_NOTES_WIDTH = 60
+
+
+def listing(value: Any, presentation: Presentation) -> str:
+    """``qm timeline``: one line for each entry, and one for each node or storage that is missing."""
+    rows = [_row(entry) for entry in value["entries"]]
+    if rows and presentation.header:
+        rows.insert(0, ("ID", "Time", "Kind", "Place", "Size", "Notes"))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    lines += [f"Not listed: {place_name(each)} {_UNSEEN[each['reason']]}." for each in value["unseen"]]
+    nothing = "There is no earlier state yet." if "node" in value else "No guest, copy or backup has this id."
+    return "\n".join(lines) or nothing
+
+
+def place_name(place: Json) -> str:
+    """Returns ``n1`` for a node, ``nas`` for a shared storage, or ``n1/local``."""
+    return "/".join(filter(None, (None if place.get("shared") else place.get("node"), place.get("storage"))))
+
+
+def places_text(places: Sequence[Json]) -> str:
+    """Returns a phrase such as ``n1/local and n2/local``."""
+    return " and ".join(sorted(map(place_name, places)))
+
+
+def _row(entry: Json) -> tuple[str, ...]:
+    space = "<= " * bool(entry.get("at_most")) + size(entry["size"]) if entry["size"] else "-"
+    time, kind = moment(entry["time"]) if entry["time"] else "-", entry["kind"].replace("-", " ")
+    return (
+        entry["id"],
+        time,
+        kind,
+        places_text(entry["places"]),
+        space,
+        "; ".join(filter(None, _notes(entry))),
+    )
+
+
+def _notes(entry: Json) -> list[str]:
+    copy, places = entry.get("copy", {}), entry["places"]
+    tested = [place for place in places if "verification" in place]
+    failed = [place for place in tested if place["verification"]["state"] == "failed"]
+    own = "".join(each if each.isprintable() else " " for each in entry.get("notes", "")[:_NOTES_WIDTH])
+    return [
+        own.strip(),
+        "with memory" * bool(entry.get("memory")),
+        "of an earlier guest with this id" if entry.get("earlier") else copy.get("note", ""),
+        f"lacks {copy['lacks']}" if copy.get("lacks") else "",
+        "protected" * any(place.get("protected") for place in places),
+        f"TEST FAILED on {places_text(failed)}" if failed else "tested" * bool(tested),
+    ]

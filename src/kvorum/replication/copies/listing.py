@@ -1,0 +1,98 @@
+"""Lists the copies of a guest that a caller may see."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from kvorum.guests import snapshot_tree as tree
+from kvorum.interface import Context
+from kvorum.replication.copies import primary, rights
+from kvorum.replication.copies.deletion import has_job, is_primary, risk
+from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.row import CopyRow, Origin, Remark
+from kvorum.replication.copies.survey import REASONS, KeptCopy, Survey
+from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.transfer import carried
+from kvorum.replication.transfer.replicas import ASIDE
+
+
+async def rows_of(ctx: Context, vmid: int, *, with_primary: bool) -> list[CopyRow]:
+    """Returns the copies, the newest first, then the primary, then the nodes that don't answer."""
+    inventory = ctx.service(Inventory)
+    survey, config = await inventory.survey(vmid), inventory.config(vmid)
+    announced = FreshnessReader(ctx.store).copies().get(vmid, {})
+    rows: list[CopyRow] = []
+    newest = survey.newest
+    # No replica carries the snapshots that were restore points.
+    snapshots = {*tree.names_of(config)} - tree.restore_points(config).keys() if config else set()
+    for copy in survey.copies:
+        if not rights.may_use(ctx, vmid, copy, "VM.Audit"):
+            continue
+        same = (each for each in announced.get(copy.node, ()) if each.job == copy.job)
+        ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
+        loses = config is not None and snapshots - carried.announced(config, ids)
+        rows.append(_row(survey, copy, lacks_snapshots=bool(loses)))
+        if copy is newest:
+            rows[-1]["newest"] = True
+    if with_primary and survey.disks and not any(row.get("primary") for row in rows):
+        rows.append(_primary_row(survey))
+    unknown = (("offline", survey.offline), ("does not answer", survey.silent))
+    record = primary.stored(ctx.store, vmid)
+    for note, nodes in unknown:
+        for node in sorted(nodes):
+            row: CopyRow = {"kind": "unknown", "node": node, "note": note}
+            if survey.is_stale and survey.disks:
+                row["note"] = f"{note}; {survey.unknown(node)}"
+            names = [each.name for each in record.copies if each.node == node] if record else []
+            rows.append(row | {"recorded": " ".join(names)} if names else row)
+    return rows
+
+
+def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
+    origin = _origin(survey, copy)
+    lacks = survey.lacks(copy) + (["snapshots"] if lacks_snapshots and origin != "primary" else [])
+    row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
+    row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(lacks), "origin": origin}
+    if origin == "primary":
+        row |= {"primary": True, "remark": "present", "note": f"the {survey.type.noun}'s present disks"}
+    elif copy.is_foreign:
+        row |= {"remark": "foreign", "note": f"of an earlier {survey.type.noun} with this id"}
+    elif not survey.owner:
+        row |= {"remark": "orphaned", "note": f"the {survey.type.noun} no longer exists"}
+    elif copy.reason in REASONS:
+        row |= {"remark": cast(Remark, copy.reason), "note": f"kept, because {REASONS[copy.reason]}"}
+    elif copy.is_spare:
+        row |= {"remark": "spare", "note": "has no data of its own, and goes when this node has a replica"}
+    elif copy.is_outdated:
+        row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
+    elif origin in ("former-job", "set-aside"):
+        row |= {"remark": "neglected", "note": "no job updates it"}
+    elif copy.session:
+        row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
+        row["time"] = int(survey.now)
+    elif copy.is_ahead:
+        row |= {"remark": "ahead", "note": "was in sync; it is unknown how long after this time"}
+    elif copy.is_extra:
+        row |= {"remark": "extra", "note": "kept until the next run"}
+    if copy.size:
+        row["size"] = copy.size
+    if origin != "primary" and risk(survey, copy):
+        row["last"] = True
+    return row | {"job": copy.job} if copy.job else row
+
+
+def _origin(survey: Survey, copy: KeptCopy) -> Origin:
+    if copy.kind == "disks":
+        return "primary" if is_primary(survey, copy) else "left"
+    if copy.kind == "last-state":
+        return "set-aside" if copy.reason else "failover"
+    if has_job(survey, copy.job, copy.node):
+        return "job"
+    return "set-aside" if int(copy.job.partition("-")[2]) >= ASIDE else "former-job"
+
+
+def _primary_row(survey: Survey) -> CopyRow:
+    node = survey.primary
+    row: CopyRow = {"kind": "primary", "node": node, "origin": "primary", "primary": True}
+    missing = survey.holdings[node].missing if node in survey.holdings else ()
+    return row | {"disks": " ".join(sorted({*survey.disks} - {*missing})), "lacks": " ".join(missing)}

@@ -1,0 +1,180 @@
+"""Joins a guest's snapshots, copies and backups to one list, and gives each entry an id. Does no I/O."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import Literal
+
+import msgspec
+
+from kvorum.core.guest_types import GuestType
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.replication.copies.row import CopyRow
+from kvorum.storage.model import Verification, Volume
+from kvorum.storage.prune import parse_backup_name
+
+Action = Literal["go-back", "clone", "files", "delete"]
+BACKUP = "backup-"
+"""The beginning of a backup's id."""
+
+
+class Place(msgspec.Struct, frozen=True, kw_only=True):
+    """Where an entry's data is. Only a backup has the optional fields."""
+
+    node: str
+    """A node that can read the data."""
+    storage: str | None = None
+    shared: bool | None = None
+    volid: str | None = None
+    protected: bool | None = None
+    verification: Verification | None = None
+
+
+class Entry(msgspec.Struct, frozen=True, kw_only=True):
+    """An earlier state of a guest. Its source is ``snapshot``, or ``copy``, or else its places' ``volid``."""
+
+    id: str
+    kind: Literal["snapshot", "restore-point", "last-state", "disks", "backup"]
+    time: int
+    """In Unix seconds; 0 if it is unknown."""
+    places: list[Place]
+    """The best place to read from comes first."""
+    actions: list[Action]
+    """What applies to the entry. Each operation checks the caller's rights."""
+    size: int
+    """In bytes; 0 if it is unknown."""
+    at_most: bool | None = None
+    """Whether ``size`` is an upper limit, because the entry may share data with other states."""
+    notes: str | None = None
+    snapshot: str | None = None
+    parent: str | None = None
+    memory: bool | None = None
+    """Whether the guest goes on running from the snapshot."""
+    copy: CopyRow | None = None
+    in_place: bool | None = None
+    """Whether the guest's disks can be rolled back to the copy. Otherwise the guest moves to the copy."""
+    earlier: bool | None = None
+    """Whether the entry is of another guest that had this id."""
+
+
+class Unseen(msgspec.Struct, frozen=True, kw_only=True):
+    """A node or a storage whose entries are missing. A shared storage has no ``node``."""
+
+    node: str | None = None
+    storage: str | None = None
+    reason: Literal["offline", "silent", "too-old"]
+    recorded: str | None = None
+    """The names of the replicas and last states that the node had when it last answered."""
+
+
+class Timeline(msgspec.Struct, frozen=True, kw_only=True):
+    """A guest's earlier states, the newest first. A guest that no longer exists has no node and no type."""
+
+    entries: list[Entry]
+    unseen: list[Unseen]
+    node: str | None = None
+    type: Literal["qemu", "lxc"] | None = None
+    parent: str | None = None
+    """The snapshot that the present state descends from."""
+
+
+def of_snapshots(config: GuestConfig, node: str) -> list[Entry]:
+    """Returns the entries of a guest on ``node``. A failover or a migration makes snapshots of points."""
+    entries = []
+    for snapshot in reversed(tree.snapshots(config).values()):  # times have only seconds
+        is_point = tree.is_restore_point(snapshot)
+        actions: list[Action] = ["clone", "files"] if config.template else ["go-back", "clone", "files"]
+        entry = Entry(
+            id=snapshot.name, kind="restore-point" if is_point else "snapshot", time=snapshot.taken_at,
+            places=[Place(node=node)], actions=["delete"] if snapshot.step else [*actions, "delete"],
+            size=_capacity(snapshot.disks.values()), at_most=True, snapshot=snapshot.name,
+            notes=None if is_point else snapshot.description.strip() or None,
+            parent=snapshot.parent or None, memory=snapshot.resumes_guest or None,
+        )  # fmt: skip
+        entries.append(entry)
+    return entries
+
+
+def of_copies(rows: Sequence[CopyRow], config: GuestConfig | None) -> list[Entry]:
+    """Returns the entries for the rows of ``pvesr copies``."""
+    unknown = {row["node"] for row in rows if row["kind"] == "unknown"}
+    homes = {row["node"] for row in rows if row["kind"] == "primary" and not row.get("lacks")} - unknown
+    disks, entries = config.disks if config else {}, []
+    for row in rows:
+        kind, node = row["kind"], row["node"]
+        if kind == "unknown" or kind == "primary":
+            continue
+        is_foreign, has_job = row.get("remark") == "foreign", row.get("origin") == "job"
+        is_present = bool(homes) and row.get("remark") == "in-sync"
+        actions: list[Action] = (
+            ["clone", "files"] if is_foreign or is_present else ["go-back", "clone", "files"]
+        )
+        is_needed = row.get("primary") or (kind == "replica" and has_job)
+        entry = Entry(
+            id=row["copy"], kind="restore-point" if kind == "replica" else kind, time=row.get("time", 0),
+            places=[Place(node=node)], actions=actions if is_needed else [*actions, "delete"],
+            size=row.get("size") or _capacity(disks[k] for k in row.get("disks", "").split() if k in disks),
+            at_most=kind == "last-state" or not row.get("size"), copy=row, earlier=is_foreign or None,
+            in_place=bool(homes - {node}) and has_job,
+        )  # fmt: skip
+        entries.append(entry)
+    return entries
+
+
+def of_backups(found: Iterable[tuple[Place, Volume]], home: str, type: GuestType | None) -> list[Entry]:
+    """Returns one entry for each backup, with all its places. ``home`` is the guest's node."""
+    twins: dict[tuple[str, bool], list[tuple[Place, Volume]]] = {}
+    for place, volume in found:
+        if (parsed := parse_backup_name(volume.volid)) is not None:
+            is_earlier = bool(volume.earlier) or (type is not None and parsed[0] != type.api)
+            twins.setdefault((f"{BACKUP}{parsed[2]:%Y%m%d-%H%M%S}", is_earlier), []).append((place, volume))
+    entries = []
+    for (id, is_earlier), group in twins.items():
+        group.sort(key=lambda each: (_has_failed(each[1]), each[0].node != home, each[0].node, each[1].volid))
+        volumes = [volume for _, volume in group]
+        places = [
+            msgspec.structs.replace(place, volid=v.volid, protected=v.protected, verification=v.verification)
+            for place, v in group
+        ]
+        actions: list[Action] = ["clone", "files"] if is_earlier else ["go-back", "clone", "files"]
+        entry = Entry(
+            id=id, kind="backup", time=min(volume.ctime for volume in volumes), places=places,
+            actions=actions if all(place.protected for place in places) else [*actions, "delete"],
+            size=volumes[0].size, notes=next((each.notes for each in volumes if each.notes), None),
+            earlier=is_earlier or None,
+        )  # fmt: skip
+        entries.append(entry)
+    return entries
+
+
+def joined(entries: Sequence[Entry]) -> list[Entry]:
+    """Sorts entries, the newest first. Those that share an id get their place added, except a snapshot."""
+    counts = Counter(entry.id for entry in entries)
+
+    def unique(entry: Entry) -> Entry:
+        if counts[entry.id] == 1 or entry.snapshot:
+            return entry
+        place = entry.places[0]
+        parts = (place.node, place.storage or (entry.copy and entry.copy.get("job")))
+        return msgspec.structs.replace(entry, id=f"{entry.id}@{'.'.join(str(p) for p in parts if p)}")
+
+    return sorted(map(unique, entries), key=lambda entry: -entry.time)
+
+
+def unseen_nodes(rows: Iterable[CopyRow], online: Iterable[str]) -> list[Unseen]:
+    """Returns the nodes whose copies are unknown."""
+    return [
+        Unseen(node=row["node"], reason="silent" if row["node"] in online else "offline",
+               recorded=row.get("recorded"))
+        for row in rows if row["kind"] == "unknown"
+    ]  # fmt: skip
+
+
+def _capacity(disks: Iterable[Disk]) -> int:
+    return sum(disk.size_bytes or 0 for disk in disks)
+
+
+def _has_failed(volume: Volume) -> bool:
+    return volume.verification is not None and volume.verification.state == "failed"

@@ -1,0 +1,119 @@
+"""Asks the nodes and storages for a guest's earlier states, all at once and with the caller's rights."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from kvorum.core.errors import KvorumError, NotImplementedHere
+from kvorum.guests.configs import parse_config
+from kvorum.guests.registry import Registry
+from kvorum.interface import Context, Peers, on_behalf_of
+from kvorum.replication.copies.row import CopyRow
+from kvorum.storage import Storages, rights, statistics
+from kvorum.storage.model import Volume
+from kvorum.timeline import model
+from kvorum.timeline.model import Entry, Place, Timeline, Unseen
+
+NODE_PATH = "/kvorum/nodes/{node}/timeline/{vmid}/backups"
+ANSWER_S = 12.0
+"""A little more than a storage has for its listing, and a node for its copies."""
+STORAGE_PRIVILEGES = ("Datastore.Audit", "Datastore.AllocateSpace")
+
+
+async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timeline:
+    """Returns what the caller may see of a guest's timeline. Raises ``KvorumError``."""
+    registry = Registry(ctx.store)
+    file, home = registry.find_file(vmid), registry.owner(vmid) or ""
+    config = parse_config(vmid, file.text, file.path) if file is not None else None
+    places, skipped = _storages(ctx, home) if with_backups else ([], [])
+    rows, answers = await asyncio.gather(
+        _copies(ctx, vmid), asyncio.gather(*(_ask(ctx, vmid, place) for place in places))
+    )
+    found = [
+        (place, volume)
+        for place, answer in zip(places, answers, strict=True)
+        for volume in (answer if isinstance(answer, list) else ())
+    ]
+    entries = model.of_snapshots(config, home) if config else []
+    entries += model.of_copies(rows, config) + model.of_backups(found, home, config.type if config else None)
+    unseen = model.unseen_nodes(rows, ctx.store.membership.online)
+    absent = {each.node for each in unseen}
+    unseen += [each for each in (*skipped, *answers) if isinstance(each, Unseen) and each.node not in absent]
+    return Timeline(
+        entries=model.joined(entries), unseen=unseen, node=home or None,
+        type=config.type.api if config else None, parent=(config.text("parent") or None) if config else None,
+    )  # fmt: skip
+
+
+async def find(ctx: Context, vmid: int, id: str) -> Entry:
+    """Returns the entry with this id. Raises ``KvorumError``."""
+    timeline = await read(ctx, vmid, with_backups=id.startswith(model.BACKUP))
+    if entry := next((each for each in timeline.entries if each.id == id), None):
+        return entry
+    type = Registry(ctx.store).type_of(vmid)
+    where = " on the nodes and storages that answer" if timeline.unseen else ""
+    raise KvorumError(
+        f"{type.label(vmid)} has no state '{id[:80]}'{where}; '{type.command} timeline {vmid}' lists the ids"
+    )
+
+
+async def backups_here(ctx: Context, vmid: int, storage: str) -> list[Volume]:
+    """Returns a guest's backups on a storage of this node, as the storage's own list shows them."""
+    ctx.require(f"/storage/{storage}", *STORAGE_PRIVILEGES)
+    volumes = await ctx.service(Storages).content(storage, vmid, ("backup",))
+    return [volume for volume in volumes if rights.may_use(ctx, volume, "VM.Audit")]
+
+
+async def _copies(ctx: Context, vmid: int) -> list[CopyRow]:
+    if ctx.store.read("corosync.conf") is None and len(ctx.store.membership.nodes) < 2:
+        return []  # a standalone node loads no replication
+    from kvorum.replication.copies.listing import rows_of
+
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            return await rows_of(ctx, vmid, with_primary=True)
+    except (KvorumError, TimeoutError):
+        return [{"kind": "unknown", "node": node} for node in sorted(ctx.store.membership.nodes)]
+
+
+def _storages(ctx: Context, home: str) -> tuple[list[Place], list[Unseen]]:
+    """Returns the storages to ask, and those that are known not to answer. One node lists a shared one."""
+    store, places, unseen = ctx.store, [], []
+    records, online = statistics.read_records(store), {store.node, *store.membership.online}
+    down = {(node, each.storage) for node in records for each in records[node] if not each.available}
+    nodes = sorted({store.node, *store.membership.nodes}, key=lambda n: (n != store.node, n != home, n))
+    for entry in ctx.service(Storages).config().entries:
+        is_visible = any(ctx.allowed(f"/storage/{entry.id}", each) for each in STORAGE_PRIVILEGES)
+        having = [node for node in nodes if entry.available_on(node)]
+        if "backup" not in entry.content or not is_visible or not having:
+            continue
+        for group in [having] if entry.shared else [[node] for node in having]:
+            up = [node for node in group if node in online and (node, entry.id) not in down]
+            place = Place(node=(up or group)[0], storage=entry.id, shared=entry.shared or None)
+            if up:
+                places.append(place)
+            else:
+                unseen.append(_silent(place))
+    return places, unseen
+
+
+async def _ask(ctx: Context, vmid: int, place: Place) -> list[Volume] | Unseen:
+    assert place.storage is not None
+    try:
+        async with asyncio.timeout(ANSWER_S):
+            if place.node == ctx.store.node:
+                return await backups_here(ctx, vmid, place.storage)
+            path = NODE_PATH.format(node=place.node, vmid=vmid)
+            request = {"storage": place.storage, **on_behalf_of(ctx.identity)}
+            answer = await ctx.service(Peers).call(place.node, "GET", path, request, timeout=ANSWER_S)
+            return msgspec.convert(answer, list[Volume], strict=False)
+    except NotImplementedHere:
+        return Unseen(node=place.node, storage=place.storage, reason="too-old")
+    except (KvorumError, TimeoutError, msgspec.ValidationError):
+        return _silent(place)
+
+
+def _silent(place: Place) -> Unseen:
+    return Unseen(node=None if place.shared else place.node, storage=place.storage, reason="silent")

@@ -1,0 +1,156 @@
+"""Tests a guest's timeline, and the requests that its command plans, on three nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from guest_copies import LOCAL, power
+from three_nodes import ThreeNodes, until
+
+from kvorum.cli.timeline import plan
+from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.lifecycle import power as lifecycle
+from kvorum.storage import Storages
+from kvorum.timeline import reader
+
+PATH = "/kvorum/guests/100/timeline"
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These VMs have no system that would react to the power button."""
+    monkeypatch.setattr(lifecycle, "SWITCH_OFF_S", 0.0)
+
+
+async def act(nodes: ThreeNodes, action: str, kind: str, **options: str) -> str:
+    """Carry out an action on the oldest entry of a kind, and return the plan's text."""
+    timeline = await nodes.call("GET", PATH)
+    *_, entry = (each for each in timeline["entries"] if each["kind"] == kind)
+    options |= {"vmid": "100", action: entry["id"]}
+    text, calls = plan(timeline, action, options, runs=bool(nodes.runs_on(100)))
+    for call in calls:
+        await nodes.run(*call)
+    return text
+
+
+async def test_a_running_guest_with_ha_and_a_replica_goes_back_to_each_kind(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await power(nodes, "start")
+    await nodes.write(100, 1)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    await nodes.write(100, 2)
+    await nodes.run("POST", f"{nodes.vm(100)}/snapshot", {"snapname": "two"})
+    await nodes.write(100, 3)
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    await nodes.run_replication(100)
+    await nodes.manage(100)
+    await nodes.write(100, 4)
+    assert all(entry["size"] for entry in (await nodes.call("GET", PATH))["entries"])
+    for kind, byte in (("restore-point", 3), ("snapshot", 2), ("backup", 1)):
+        text = await act(nodes, "go-back", kind)
+        await until(lambda: (nodes.runs_on(100), nodes.ha_state(100)) == ("n1", "started"))
+        assert nodes.read(100) == byte
+    assert "so are its snapshots (1)" in text
+
+
+async def test_a_running_guest_goes_back_to_a_last_state_on_another_node(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await power(nodes, "start")
+    await nodes.write(100, 7)
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    await nodes.run_replication(100)
+    await nodes.write(100, 8)
+    await nodes["n1"].kill()
+    await act(nodes, "go-back", "restore-point", **{"source-is-off": "1"})
+    assert (nodes.runs_on(100), nodes.read(100)) == ("n2", 7)
+    await nodes["n1"].boot()
+    await nodes.run_replication(100)
+    await nodes.manage(100)
+    (state,) = (each for each in (await nodes.call("GET", PATH))["entries"] if each["kind"] == "last-state")
+    assert state["copy"]["size"]
+    await act(nodes, "go-back", "last-state")
+    assert (nodes.runs_on(100), nodes.read(100)) == ("n1", 8)
+
+
+async def test_restore_points_that_a_failover_keeps_are_no_lacking_snapshots(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await power(nodes, "start")
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    for byte in (7, 8):
+        await nodes.write(100, byte)
+        await nodes.run_replication(100)
+    await nodes["n1"].kill()
+    await nodes.run("POST", "/kvorum/copies/100/recover", {"copy": "100-0", "source-is-off": 1})
+    await nodes.replicate(100, "n3", 1)
+    entries = (await nodes.call("GET", PATH))["entries"]
+    assert {each["kind"] for each in entries if "snapshot" in each} == {"restore-point"}
+    assert {each["copy"]["lacks"] for each in entries if "copy" in each} == {""}
+
+
+async def test_a_guest_runs_on_if_its_restore_is_refused_or_fails(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await power(nodes, "start")
+    await nodes.write(100, 1)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "compress": "0"})
+    await nodes.write(100, 2)
+    await act(nodes, "clone", "backup", newid="200")
+    assert nodes.read(200) == 1
+    (entry,) = (await nodes.call("GET", PATH))["entries"]
+    request = {"vmid": 100, "archive": entry["places"][0]["volid"], "force": 1, "shutdown": 1}
+    with pytest.raises(KvorumError, match="nowhere"):
+        await nodes.call("POST", "/nodes/n1/qemu", {**request, "storage": "nowhere"})
+    await nodes.call("POST", "/access/roles", {"roleid": "Restorer", "privs": "VM.Backup"})
+    await grant(nodes, "/vms/100", "Restorer", is_new=True)
+    with pytest.raises(PermissionDenied, match=r"VM\.PowerMgmt"):
+        await nodes.call("POST", "/nodes/n1/qemu", request, user="anna@pve")
+    assert nodes.runs_on(100) == "n1"
+    (file,) = nodes.root.glob("n1/**/dump/*.vma")
+    file.write_bytes(file.read_bytes()[:-40])
+    task = await nodes.wait(await nodes.call("POST", "/nodes/n1/qemu", request))
+    assert "starting VM 100 again" in task.log and (nodes.runs_on(100), nodes.read(100)) == ("n1", 2)
+
+
+async def grant(nodes: ThreeNodes, path: str, role: str, *, is_new: bool = False) -> None:
+    if is_new:
+        await nodes.call("POST", "/access/users", {"userid": "anna@pve"})
+    await nodes.call("PUT", "/access/acl", {"path": path, "users": "anna@pve", "roles": role})
+
+
+async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def places(**options: str) -> list[list[str]]:
+        entries = (await nodes.call("GET", PATH, **options))["entries"]
+        return [[place["node"] for place in entry["places"]] for entry in entries]
+
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    for file in list(nodes.root.glob("n1/**/dump/vzdump-*")):
+        twin = nodes.root / "n2" / file.relative_to(nodes.root / "n1")
+        twin.parent.mkdir(parents=True, exist_ok=True)
+        twin.write_bytes(file.read_bytes())
+    await grant(nodes, "/vms/100", "PVEVMUser", is_new=True)
+    assert await places(user="anna@pve") == []
+    await grant(nodes, "/storage/local", "PVEDatastoreUser")
+    assert await places(user="anna@pve") == [["n1", "n2"]]
+    await act(nodes, "delete", "backup", place="n2")
+    assert await places() == [["n1"]]
+
+    async def hang(*_: Any) -> None:
+        await asyncio.Event().wait()
+
+    await nodes["n3"].kill()
+    assert (await nodes.call("GET", PATH))["unseen"] == [{"node": "n3", "reason": "offline"}]
+    monkeypatch.setattr(nodes["n1"].service(Storages), "content", hang)
+    monkeypatch.setattr(reader, "ANSWER_S", 0.2)
+    assert {"storage": "shared", "reason": "silent"} in (await nodes.call("GET", PATH))["unseen"]
