@@ -30,7 +30,7 @@ class News:
         self.failed: list[int] = []
         self.jobs: list[tuple[list[Result], str]] = []
 
-    async def record_success(self, vmid: int, began: float, storage: str) -> None:
+    async def record_success(self, vmid: int, began: float, storage: str, disks: object) -> None:
         self.good.append(vmid)
 
     async def record_failure(self, vmids: list[int]) -> None:

@@ -103,3 +103,65 @@ async def test_a_tenant_sees_only_the_own_guest_and_no_hidden_storage(three_node
             await cluster.call("GET", PATH, {"vmid": vmid}, user=ann)
     with pytest.raises(ParameterError, match="there is no guest 102"):
         await cluster.call("GET", PATH, {"vmid": 102})
+
+
+async def test_the_verdict_judges_the_disks_in_a_backup_and_its_device(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = three_nodes
+
+    async def gaps_are(*expected: tuple[str, object]) -> None:
+        async def match() -> bool:
+            (row,) = await cluster.call("GET", PATH)
+            return (
+                tuple((f["code"], f.get("cause") or list(f["names"])) for f in row["backup"][1:]) == expected
+            )
+
+        await eventually(match)
+
+    (folder := cluster[HOME].paths.state / "second").mkdir()
+    second = {"storage": "second", "type": "dir", "path": str(folder), "content": "backup", "nodes": HOME}
+    await cluster.call("POST", "/storage", second)
+    await cluster.create(100, HOME, scsi0="local:0.001", scsi1="local:0.001,backup=0")
+    await cluster.run("POST", f"/nodes/{HOME}/vzdump", {"vmid": 100, "storage": "second"})
+    disk = (await cluster.call("GET", f"{cluster.vm(100)}/config"))["scsi1"]
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi1": disk.replace("backup=0", "backup=1")})
+    beside, lacks = ("backup-beside-disk", "device"), ("backup-lacks", ["scsi1"])
+    await gaps_are(beside, lacks)
+
+    await cluster[HOME].kill()
+    await cluster.store.write("backup-state.json", "{}")  # an earlier release has recorded no disks
+    await gaps_are()
+    monkeypatch.setattr(backup_lister, "FOLDER_EVERY_S", 0.1)
+    await cluster[HOME].boot()
+    await gaps_are(beside, lacks)
+    await cluster.run("POST", f"/nodes/{HOME}/vzdump", {"vmid": 100, "storage": "second"})
+    await gaps_are(beside)
+
+
+async def test_what_a_guest_does_not_need_is_no_gap_and_is_not_inherited(three_nodes: ThreeNodes) -> None:
+    cluster, ann = three_nodes, "ann@pve"
+
+    async def codes(**needs: int) -> list[str]:
+        if needs:
+            await cluster.call("PUT", PATH, {"vmid": 100, **needs})
+        (row,) = await cluster.call("GET", PATH)
+        return [row["backup"][0]["code"], row["ha"][0]["code"], row["level"]]
+
+    await cluster.create(100)
+    assert await codes(ha=0) == ["backup-none", "ha-needless", "gap"]
+    assert await codes(backup=0) == ["backup-needless", "ha-needless", "fine"]
+    assert await codes(ha=1) == ["backup-needless", "ha-none", "gap"]
+    await cluster.store.write("user.cfg", f"user:{ann}:1:0::::::\nacl:1:/vms/100:{ann}:PVEVMUser:\n")
+    with pytest.raises(PermissionDenied):
+        await cluster.call("PUT", PATH, {"vmid": 100, "ha": 0}, user=ann)
+    for bad in ({"vmid": 100}, {"vmid": 101, "ha": 0}):
+        with pytest.raises(ParameterError):
+            await cluster.call("PUT", PATH, bad)
+
+    file = cluster.store.read("waivers/100")
+    await cluster.run("DELETE", cluster.vm(100))
+    assert file is not None and cluster.store.read(file.path) is None
+    await cluster.store.write(file.path, file.text)  # Kvorum 0.4 leaves it behind
+    await cluster.create(100)
+    assert await codes() == ["backup-none", "ha-none", "gap"]

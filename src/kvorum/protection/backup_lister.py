@@ -3,6 +3,9 @@
 A node lists its local storages. Of the nodes that reach a shared storage, only one lists it. A storage is
 listed again at once after a backup, and after any node has removed or tested a backup. Changes from outside
 show with the next periodic listing.
+
+The record of a guest's last backup says which disks it holds. Any other newest backup is opened once for
+that. This waits for a periodic listing, because a backup server deletes no backup that is being read.
 """
 
 from __future__ import annotations
@@ -13,18 +16,21 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from kvorum.backup.jobs import overdue
 from kvorum.core import clock, lenient
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import KEYS, BackupList, Entry
-from kvorum.storage import StorageEntry, Storages, statistics
+from kvorum.storage import StorageEntry, Storages, identities, statistics
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.host.probe import Probe
+from kvorum.storage.kind import StorageKind
 from kvorum.store import File, Store
 
 CHANGES_KEY = "backup-changes"
@@ -37,6 +43,14 @@ TTL_S = 90.0
 REST = 5
 """After a listing, a storage is left alone for this many times its duration, whatever changes."""
 _MAX_REST_S = 60.0
+_DEVICES_S = 5.0
+_READING_S = 15.0
+"""After a listing, backups are opened for this long. The others wait for the next listing."""
+_UNREADABLE_S = 600.0
+"""After this time, a backup that could not be read is tried again."""
+
+_Listed = list[tuple[Entry, str]]
+"""Each entry with the volume id of its newest backup."""
 
 
 class _Watch:
@@ -44,7 +58,13 @@ class _Watch:
 
     def __init__(self, storages: Storages, entry: StorageEntry) -> None:
         self.entry = entry
-        self.probe: Probe[tuple[Entry, ...]] = Probe(f"storage '{entry.id}'", self._list)
+        self.probe: Probe[_Listed] = Probe(f"storage '{entry.id}'", self._list)
+        self.devices = Probe(f"devices of storage '{entry.id}'", self._beside)
+        self.neighbours: list[StorageKind] = []
+        """The other storages for disks. ``devices`` compares them with this one."""
+        self.disks: dict[str, tuple[str, ...]] = {}
+        """The disks of the newest backups, by volume id."""
+        self.unreadable_until: dict[str, float] = {}
         self._kind = storages.open(entry)
         self.is_folder = not isinstance(self._kind, BackupStorage)
         self.result: BackupList | None = None
@@ -53,8 +73,40 @@ class _Watch:
         self.task: asyncio.Task[None] | None = None
         self.rests_until = self.due_at = 0.0
 
-    def _list(self) -> tuple[Entry, ...]:
-        return backup_lists.entries_of(self._kind.list_blocking(None, ("backup",)))
+    def _list(self) -> _Listed:
+        volumes = self._kind.list_blocking(None, ("backup",))
+        ids = {(v.vmid, backup_lists.owner_of(v.identity), v.ctime): v.volid for v in volumes}
+        return [(each, ids[each.vmid, each.owner, each.time]) for each in backup_lists.entries_of(volumes)]
+
+    def _beside(self) -> tuple[str, ...]:
+        own = self._kind.devices_blocking("backup")
+        return tuple(each.id for each in self.neighbours if own and own & each.devices_blocking("images"))
+
+    def recall(self, listed: _Listed, records: Mapping[int, overdue.BackupState]) -> None:
+        """Take the disks from the records, and forget the backups that are no longer the newest."""
+        before, self.disks = self.disks, {}
+        for entry, id in listed:
+            recorded = records[entry.vmid].disks_of(entry.time) if entry.vmid in records else None
+            if (disks := before.get(id, recorded)) is not None:
+                self.disks[id] = disks
+        unknown = {id for _, id in listed} - self.disks.keys()
+        self.unreadable_until = {id: at for id, at in self.unreadable_until.items() if id in unknown}
+
+    async def read_disks(self, id: str, vmid: int) -> None:
+        """Read the disks from a backup itself."""
+        from kvorum.protection import held_disks  # most nodes never need this code
+
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                self.disks[id] = await held_disks.read(self._kind, VolumeId.parse(id), vmid)
+            self.unreadable_until.pop(id, None)
+        except (KvorumError, OSError, ValueError):
+            self.unreadable_until[id] = clock.now() + _UNREADABLE_S
+
+    def entries(self, listed: _Listed) -> tuple[Entry, ...]:
+        """Returns the entries with what is known about their disks."""
+        failed = self.unreadable_until
+        return tuple(replace(each, disks=self.disks.get(id), unreadable=id in failed) for each, id in listed)
 
 
 class BackupLister:
@@ -110,7 +162,8 @@ class BackupLister:
             if (changes := self._changes(entry)) != watch.changes:
                 watch.due_at = watch.rests_until
             if now >= watch.due_at:
-                watch.changes, watch.task = changes, asyncio.create_task(self._list(watch))
+                is_quiet = watch.changes in (None, changes)
+                watch.changes, watch.task = changes, asyncio.create_task(self._list(watch, is_quiet))
 
     def _own_storages(self) -> dict[str, StorageEntry]:
         """Returns the storages that answer here, and that no other node lists."""
@@ -139,18 +192,54 @@ class BackupLister:
             own = {key: at for key, at in own.items() if key[1] in ("", self._store.node)}
         return own, {node: at for node, at in by_node.items() if at}
 
-    async def _list(self, watch: _Watch) -> None:
+    async def _list(self, watch: _Watch, is_quiet: bool) -> None:
         began, started = time.time(), clock.now()
         is_late = watch.probe.is_running
         result = await watch.probe.ask(DEADLINE_S)
         ended = clock.now()
-        if result.error or not is_late:  # a listing that hung is of an unknown time
-            watch.result = BackupList(watch.entry.id, began, None if result.error else result.value)
+        if result.error:
+            watch.result = BackupList(watch.entry.id, began, None)
+        elif not is_late:  # a listing that hung is of an unknown time
+            listed, records = result.value or [], self._store.read(overdue.FILE)
+            watch.recall(listed, overdue.decode(records.data) if records and listed else {})
+            beside = await self._beside(watch) if listed else ()
+            watch.result = BackupList(watch.entry.id, began, watch.entries(listed), beside)
+            if is_quiet and await self._read_disks(watch, listed):
+                watch.result = replace(watch.result, entries=watch.entries(listed))
         watch.rests_until = ended + min(REST * (ended - started), _MAX_REST_S)
         every_s = FOLDER_EVERY_S if watch.is_folder else SERVER_EVERY_S
         watch.due_at = watch.rests_until + (RETRY_S if result.error or is_late else every_s)
         watch.task = None
         self._reconciler.wake()
+
+    async def _beside(self, watch: _Watch) -> tuple[str, ...]:
+        own, neighbours = watch.entry, []
+        with contextlib.suppress(KvorumError):  # the list of problems has invalid settings
+            for entry in self._storages.config().entries:
+                has_disks = not {"images", "rootdir"}.isdisjoint(entry.content) and entry.id != own.id
+                if has_disks and entry.shared == own.shared and entry.available_on(self._store.node):
+                    with contextlib.suppress(KvorumError):
+                        neighbours.append(self._storages.open(entry))
+        watch.neighbours = neighbours
+        return ((await watch.devices.ask(_DEVICES_S)).value or ()) if neighbours else ()
+
+    async def _read_disks(self, watch: _Watch, listed: _Listed) -> bool:
+        """Open those backups of existing guests whose disks are unknown. Returns whether there were any."""
+        started, has_read, guests = clock.now(), False, self._store.guests() if listed else {}
+        for entry, id in sorted(listed, key=lambda each: watch.unreadable_until.get(each[1], 0)):
+            if (
+                id in watch.disks
+                or watch.unreadable_until.get(id, 0) > started
+                or str(entry.vmid) not in guests
+            ):
+                continue
+            if clock.now() > started + _READING_S or self._changes(watch.entry) != watch.changes:
+                break
+            if entry.owner == backup_lists.owner_of(identities.of_existing(self._store, entry.vmid).token):
+                self._reconciler.wake()  # the list itself does not wait
+                await watch.read_disks(id, entry.vmid)
+                has_read = True
+        return has_read
 
     def _publish(self) -> None:
         results = tuple(watch.result for watch in self._watches.values() if watch.result is not None)

@@ -12,19 +12,19 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.storage import StorageEntry, Volume
+from kvorum.storage import StorageEntry, Volume, prune
 from kvorum.storage.identities import ORIGINAL
 from kvorum.store import VALUE_BYTES, Store
 
 KEYS = ("backup-lists", *(f"backup-lists-{number}" for number in range(2, 9)))
-"""A node uses as many of these keys as its lists need. One value has room for about 2,000 guests."""
+"""A node uses as many of these keys as its lists need. One value has room for over 1,000 guests."""
 _LAST_TIME = 1 << 36
 """Anybody who writes to a storage can give a file any time. Later ones are beyond the calendar."""
 
@@ -41,10 +41,21 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     time: int
     """The start of the newest backup."""
     tested: int = 0
-    """The end of the last restore test of any of these backups, or 0."""
+    """The end of the last restore test of any of these backups, or 0. A failure of the newest one wins."""
     passed: bool = False
     tested_backup: int = 0
     """The start of the backup that was tested last."""
+    disks: tuple[str, ...] | None = None
+    """The keys of the newest backup's disks. ``None`` until they are known, and from Kvorum 0.4."""
+    unreadable: bool = False
+    """Whether the attempt to read them from the backup has failed."""
+    name: int = 0
+    """A checksum of the time in the newest backup's name, or 0. Its copies have the same one."""
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the newest backup has failed its test."""
+        return self.tested_backup == self.time and not self.passed
 
 
 class BackupList(msgspec.Struct, frozen=True):
@@ -55,6 +66,8 @@ class BackupList(msgspec.Struct, frozen=True):
     """When the listing began, in Unix seconds."""
     entries: tuple[Entry, ...] | None
     """``None`` if the storage could not be listed."""
+    beside: tuple[str, ...] = ()
+    """The other storages whose disks lie on a device that these backups need too."""
 
 
 class _Value(msgspec.Struct, frozen=True):
@@ -73,16 +86,28 @@ def owner_of(token: str | None) -> int:
 def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
     """Returns an entry for each guest that has backups among ``volumes``. A renamed backup has no guest."""
     found: dict[tuple[int, int], Entry] = {}
-    for volume in volumes:
+    for volume in sorted(volumes, key=lambda each: -each.ctime):
         if volume.vmid is None or not (0 < volume.vmid < 1 << 32 and 0 < volume.ctime < _LAST_TIME):
             continue
         key, test = (volume.vmid, owner_of(volume.identity)), volume.verification
-        entry = found.get(key) or Entry(*key, volume.ctime)
-        entry = replace(entry, time=max(entry.time, volume.ctime))
-        if test is not None and entry.tested < test.time < _LAST_TIME:
+        entry = found.get(key) or Entry(*key, volume.ctime, name=_name_of(volume))
+        if test is not None and entry.tested < test.time < _LAST_TIME and not entry.has_failed:
             entry = replace(entry, tested=test.time, passed=test.state == "ok", tested_backup=volume.ctime)
         found[key] = entry
     return tuple(found[key] for key in sorted(found))
+
+
+def _name_of(volume: Volume) -> int:
+    parsed = prune.parse_backup_name(volume.volid)
+    return zlib.crc32(str(parsed[2]).encode()) if parsed else 0
+
+
+def _dated(entry: Entry, others: Iterable[Entry]) -> Entry:
+    """Gives a copy the time of its original. A repository dates a backup by its upload."""
+    time = min(each.time for each in others if each.name == entry.name) if entry.name else entry.time
+    return replace(
+        entry, time=time, tested_backup=time if entry.tested_backup == entry.time else entry.tested_backup
+    )
 
 
 def encode(lists: Sequence[BackupList]) -> list[bytes]:
@@ -126,7 +151,7 @@ def decode(values: Published) -> dict[str, dict[str, BackupList]]:
         if first.get(node) == parts == len(found):
             has_failed = any(each.entries is None for each in found)
             entries = None if has_failed else tuple(e for each in found for e in each.entries or ())
-            lists.setdefault(node, {})[storage] = BackupList(storage, min(each.at for each in found), entries)
+            lists.setdefault(node, {})[storage] = replace(min(found, key=lambda e: e.at), entries=entries)
     return lists
 
 
@@ -170,6 +195,7 @@ class Stock:
     silent: Mapping[Place, Silence]
     shared: frozenset[str]
     by_guest: Mapping[tuple[int, int], Sequence[tuple[Place, Entry]]]
+    beside: Mapping[Place, Collection[str]] = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -178,20 +204,28 @@ class Stock:
         """Joins the nodes' lists. A list counts only while its node is online and reaches the storage."""
         listed_at, silent = dict[Place, float](), dict[Place, Silence]()
         by_guest: dict[tuple[int, int], list[tuple[Place, Entry]]] = {}
+        beside: dict[Place, Collection[str]] = {}
         for storage in (each for each in storages if "backup" in each.content):
             for place, holders in _places(storage, nodes.names):
                 found = Silence.UNUSABLE if storage.disabled else _newest(place, holders, lists, nodes)
                 if isinstance(found, Silence):
                     silent[place] = found
                     continue
-                listed_at[place] = found.at
+                listed_at[place], beside[place] = found.at, found.beside
                 for entry in found.entries or ():
                     by_guest.setdefault((entry.vmid, entry.owner), []).append((place, entry))
-        return cls(listed_at, silent, frozenset(each.id for each in storages if each.shared), by_guest)
+        return cls(
+            listed_at, silent, frozenset(each.id for each in storages if each.shared), by_guest, beside
+        )
 
     def backups(self, vmid: int, token: str) -> Sequence[tuple[Place, Entry]]:
         """Returns the backups of the guest with the identity ``token``."""
-        return self.by_guest.get((vmid, owner_of(token)), ())
+        found = self.by_guest.get((vmid, owner_of(token)), ())
+        return [(place, _dated(entry, (each for _, each in found))) for place, entry in found]
+
+    def shares_device(self, place: Place, storages: Collection[str]) -> bool:
+        """Returns whether a place lies on the same device as one of these storages of its node."""
+        return any(each in storages for each in (place.storage, *self.beside.get(place, ())))
 
     def place(self, storage: str, node: str) -> Place:
         """Returns the place that a storage's name means on a node."""

@@ -23,6 +23,8 @@ class Layout(NamedTuple):
     """The folders and devices of the node. No copy has them."""
     bound: tuple[str, ...] = ()
     """Those of the ``paths`` that keep the guest on its node."""
+    backed_up: tuple[str, ...] = ()
+    """The keys of the disks or mount points that the next backup will hold."""
 
 
 def layout_of(config: GuestConfig) -> Layout:
@@ -38,12 +40,13 @@ def _of_vm(layout: Layout, config: GuestConfig) -> Layout:
         if not (disk.is_cdrom or is_cloudinit(disk) or disk.file == "none")
     }
     paths = {key: f"{key} ({disk.file})" for key, disk in disks.items() if disk.volume is None}
-    left_out = (key for key, disk in disks.items() if key in paths or not disk.flag("backup", True))
+    left_out = [key for key, disk in disks.items() if key in paths or not disk.flag("backup", True)]
     return layout._replace(
         storages=frozenset(disk.volume.storage for disk in disks.values() if disk.volume is not None),
         not_backed_up=tuple(paths.get(key, key) for key in left_out),
         paths=tuple(paths.values()),
         bound=tuple(name for key, name in paths.items() if not disks[key].flag("shared")),
+        backed_up=tuple(key for key in disks if key not in left_out),
     )
 
 
@@ -56,4 +59,5 @@ def _of_container(layout: Layout, config: ContainerConfig) -> Layout:
         not_backed_up=(*(names[m.key] for m in mounts if not m.backup), *raw),
         paths=(*(names[m.key] for m in mounts if m.volume is None), *raw),
         bound=tuple(names[m.key] for m in mounts if m.volume is None and not m.shared),
+        backed_up=tuple(m.key for m in mounts if m.backup),
     )

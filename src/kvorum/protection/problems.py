@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import owners
-from kvorum.protection.verdict import Code
+from kvorum.protection.verdict import Code, Level
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.store import Store
 
@@ -12,13 +12,18 @@ CHECK = "backups"
 
 
 async def find_problems(store: Store, verdicts: Verdicts) -> list[Problem]:
-    """Returns a problem for each guest of this node whose backup job does not protect it."""
-    describe = {Code.BACKUP_FAILED: _failed, Code.BACKUP_OVERDUE: _overdue, Code.BACKUP_MISSING: _missing}
+    """Returns a problem for each guest of this node whose backup is broken."""
+    describe = {
+        Code.BACKUP_FAILED: _failed,
+        Code.BACKUP_OVERDUE: _overdue,
+        Code.BACKUP_MISSING: _missing,
+        Code.BACKUP_TEST_FAILED: _test_failed,
+    }
     local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
     return [
         describe[verdict.backup[0].code](vmid, verdict.type.noun)
         for vmid, verdict in verdicts.of_backups(local).items()
-        if verdict.facts.jobs and verdict.backup[0].code in describe
+        if verdict.backup_level is Level.BROKEN
     ]
 
 
@@ -52,5 +57,16 @@ def _missing(vmid: int, noun: str) -> Problem:
         object=Object.guest(vmid),
         message=f"No backup of {noun} {vmid} is left, although it has a backup job.",
         remedy=f"Back the {noun} up now, and find out what has removed its backups.",
+        values={"vmid": vmid},
+    )
+
+
+def _test_failed(vmid: int, noun: str) -> Problem:
+    return Problem(
+        code="backup-test-failed",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"The newest backup of {noun} {vmid} has failed its restore test.",
+        remedy=f"Back the {noun} up again, and test the new backup.",
         values={"vmid": vmid},
     )

@@ -24,6 +24,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
 from kvorum.protection.layout import Layout
+from kvorum.protection.waivers import Need
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import SyncState
 
@@ -48,7 +49,7 @@ _RANKS = {level: rank for rank, level in enumerate(Level)}
 
 
 class Code(StrEnum):
-    """What a finding says. Clients rely on these values. docs/protection.md explains each."""
+    """What a finding says. Clients rely on these values. docs/reference/verdicts.md explains each."""
 
     BACKUP_OK = "backup-ok"
     BACKUP_NONE = "backup-none"
@@ -61,6 +62,10 @@ class Code(StrEnum):
     BACKUP_BESIDE_DISK = "backup-beside-disk"
     BACKUP_ON_NODE = "backup-on-node"
     BACKUP_LEAVES_OUT = "backup-leaves-out"
+    BACKUP_LACKS = "backup-lacks"
+    BACKUP_IN_CLUSTER = "backup-in-cluster"
+    BACKUP_TEST_FAILED = "backup-test-failed"
+    BACKUP_NEEDLESS = "backup-needless"
     TEST_PASSED = "test-passed"
     TEST_FAILED = "test-failed"
     TEST_NONE = "test-none"
@@ -81,6 +86,7 @@ class Code(StrEnum):
     HA_STARTS = "ha-starts"
     HA_MOVES = "ha-moves"
     HA_NONE = "ha-none"
+    HA_NEEDLESS = "ha-needless"
     HA_STAYS_OFF = "ha-stays-off"
     HA_STAYS = "ha-stays"
     HA_BOUND = "ha-bound"
@@ -104,6 +110,8 @@ class Statement(msgspec.Struct, frozen=True):
     percent: int | None = None
     reason: str | None = None
     """Why a synchronous replica is not in sync, in the words of the guest's node."""
+    places: tuple[str, ...] | None = None
+    """The nodes or storages that have the backup, unless ``storage`` says it all."""
 
 
 class Job(NamedTuple):
@@ -154,6 +162,8 @@ class Facts:
     """Whether the guest's node is online."""
     has_peers: bool = True
     """Whether the cluster has other nodes."""
+    waived: Sequence[Need] = ()
+    """What the user says that the guest does not need. What is set up is judged all the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +179,8 @@ class Verdict:
     """The last restore test of a backup that still exists. ``None`` if no backup is known."""
     newest_backup: int | None
     """The start of the newest backup, in Unix seconds. The record counts where Kvorum can't look."""
+    storages: frozenset[str] = frozenset()
+    """The storages that have backups of the guest."""
 
     @property
     def type(self) -> GuestType:
@@ -194,17 +206,28 @@ def worst(findings: Iterable[Statement]) -> Level:
 
 def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
     """Returns a guest's verdict."""
-    backups = sorted(stock.backups(facts.vmid, facts.token), key=lambda each: -each[1].time)
+    backups = sorted(
+        stock.backups(facts.vmid, facts.token), key=lambda each: (-each[1].time, each[1].has_failed)
+    )
     moves = facts.has_peers and not facts.layout.is_template
     newest = backups[0][1].time if backups else 0
     doubt = _doubt(facts, stock, newest)
+    if "backup" in facts.waived and not facts.jobs:
+        findings, test = [Statement(Code.BACKUP_NEEDLESS, Level.NOTE)], None
+    else:
+        state, test = _backup_state(facts, backups, doubt, now), _test([entry for _, entry in backups])
+        if test is not None and test.level is Level.BROKEN and state.level is not Level.BROKEN:
+            failed = [each for each in backups if each[1].has_failed]
+            state = _about(Code.BACKUP_TEST_FAILED, Level.BROKEN, facts, failed)
+        findings = [state, *_shared_risks(facts, stock, backups, now), *_missing_disks(facts, backups)]
     return Verdict(
         facts,
-        (_backup_state(facts, backups, doubt, now), *_backup_gaps(facts, stock, backups, now)),
+        tuple(findings),
         tuple(_replicas(facts, stock)) if moves else (),
         tuple(_ha(facts)) if moves else (),
-        _test([entry for _, entry in backups]),
+        test,
         max(newest, int(facts.record.last_success) if doubt else 0) or None,
+        frozenset(place.storage for place, _ in backups),
     )
 
 
@@ -214,18 +237,32 @@ _Backups = Sequence[tuple[Place, Entry]]
 """A guest's newest backup in each place, the newest first."""
 
 
+def _about(code: Code, level: Level, facts: Facts, backups: _Backups, cause: str | None = None) -> Statement:
+    """Returns a finding about the first of ``backups``, with all places that have it in the same state."""
+    if not backups:
+        return Statement(code, level)
+    first, newest = backups[0]
+    places = [p for p, entry in backups if (entry.time, entry.has_failed) == (newest.time, newest.has_failed)]
+    names = [place.storage for place in places]
+    if any(place.node not in ("", facts.node) for place in places):
+        names = [place.node or place.storage for place in places]
+    named = None if names == [first.storage] else tuple(sorted(set(names)))
+    return Statement(code, level, newest.time, first.storage, first.node or None, cause, places=named)
+
+
 def _backup_state(facts: Facts, backups: _Backups, doubt: Statement | None, now: float) -> Statement:
     record, newest = facts.record, backups[0][1].time if backups else 0
 
     def about_newest(code: Code, level: Level) -> Statement:
-        place = backups[0][0] if backups else Place("")
-        return Statement(code, level, newest or None, place.storage or None, place.node or None)
+        return _about(code, level, facts, backups)
 
     def is_overdue(time: float) -> bool:
         return time < now and any(now > overdue_at(job.event, time) for job in facts.jobs)
 
     if record.last_failure:
-        return Statement(Code.BACKUP_FAILED, Level.BROKEN, int(record.last_failure))
+        return Statement(
+            Code.BACKUP_FAILED, Level.BROKEN if facts.jobs else Level.GAP, int(record.last_failure)
+        )
     # A job needs time for its first run. Until the record says when it began, it has just been added.
     since = record.covered_since or now
     this_hour = now // 3600 * 3600  # keeps the results in the cache
@@ -240,6 +277,8 @@ def _backup_state(facts: Facts, backups: _Backups, doubt: Statement | None, now:
         return about_newest(Code.BACKUP_NO_JOB if newest else Code.BACKUP_NONE, Level.GAP)
     if not newest or is_overdue(newest):
         return about_newest(Code.BACKUP_PENDING, Level.GAP)
+    if all(entry.unreadable for _, entry in backups if entry.time == newest):
+        return _about(Code.BACKUP_UNKNOWN, Level.UNKNOWN, facts, backups, "unreadable")
     return about_newest(Code.BACKUP_OK, Level.FINE)
 
 
@@ -270,34 +309,58 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
     return unknown(places[0], stock.silent[places[0]]) if places else None
 
 
-def _backup_gaps(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Statement]:
-    if backups:
-        disks = {stock.place(storage, facts.node) for storage in facts.layout.storages}
-        # An old backup elsewhere is no reason to keep quiet about the recent ones.
-        places = [
-            place
-            for place, entry in backups
-            if entry is backups[0][1]
+def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Statement]:
+    """Names the smallest thing whose loss takes the disks and all recent backups along."""
+    # An old backup elsewhere is no reason to keep quiet about the recent ones.
+    places = [
+        place
+        for place, entry in backups
+        if not entry.has_failed
+        and (
+            entry.time == backups[0][1].time
             or not facts.jobs
             or any(now <= overdue_at(job.event, entry.time) for job in facts.jobs)
-        ]
-        if all(place in disks for place in places):
-            yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage)
-        elif any(disk.node for disk in disks) and all(p in disks or p.node == facts.node for p in places):
-            yield Statement(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
+        )
+    ]
+    if not places:
+        return
+    storages = facts.layout.storages
+    with_disks = {place for place in places if stock.shares_device(place, storages)}
+    apart = [place for place in places if place not in with_disks or place.node not in ("", facts.node)]
+    if not apart:
+        cause = None if places[0].storage in storages else "device"
+        yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage, cause=cause)
+    elif storages - stock.shared and all(place.node == facts.node for place in apart):
+        yield Statement(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
+    # Any other local storage may be a USB disk.
+    elif all(place.node and (place in with_disks or place.storage == "local") for place in apart):
+        yield Statement(Code.BACKUP_IN_CLUSTER, Level.NOTE)
+
+
+def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:
     if facts.layout.not_backed_up:
         yield Statement(Code.BACKUP_LEAVES_OUT, Level.GAP, names=facts.layout.not_backed_up)
+    if backups:
+        newest = backups[0][1].time
+        listed = (entry.disks for _, entry in backups if entry.time == newest and entry.disks is not None)
+        held = next(listed, facts.record.disks_of(newest))
+        if held is not None and (names := tuple(key for key in facts.layout.backed_up if key not in held)):
+            yield Statement(Code.BACKUP_LACKS, Level.GAP, names=names)
 
 
 def _test(entries: Sequence[Entry]) -> Statement | None:
     if (last := max(entries, key=lambda entry: entry.tested, default=None)) is None:
         return None
+    copies = [entry for entry in entries if entry.tested_backup == entries[0].time]
+    if failed := [entry.tested for entry in copies if not entry.passed]:
+        # A second copy has the same bytes, so it counts only after it has passed a later test.
+        has_good_copy = any(entry.passed and entry.tested > max(failed) for entry in copies)
+        return Statement(Code.TEST_FAILED, Level.GAP if has_good_copy else Level.BROKEN, max(failed))
     if not last.tested:
         return Statement(Code.TEST_NONE, Level.NOTE)
     if last.passed:
         return Statement(Code.TEST_PASSED, Level.FINE, last.tested)
-    is_newest = last.tested_backup == entries[0].time
-    return Statement(Code.TEST_FAILED, Level.BROKEN if is_newest else Level.GAP, last.tested)
+    return Statement(Code.TEST_FAILED, Level.GAP, last.tested)
 
 
 # Replicas
@@ -352,7 +415,11 @@ def _as_of(replica: Freshness) -> int:
 
 
 def _ha(facts: Facts) -> Iterator[Statement]:
-    yield _fate(facts)
+    fate = _fate(facts)
+    if fate.code is Code.HA_NONE and "ha" in facts.waived:
+        yield Statement(Code.HA_NEEDLESS, Level.NOTE)
+        return
+    yield fate
     if facts.layout.bound:
         yield Statement(Code.HA_BOUND, Level.GAP, names=facts.layout.bound)
 
@@ -370,7 +437,8 @@ def _fate(facts: Facts) -> Statement:
     if ha.is_off and (cause or not target):
         return Statement(Code.HA_STAYS, Level.BROKEN if cause == "error" else Level.GAP, cause=cause or None)
     if cause or not target:
-        return Statement(Code.HA_STAYS_OFF, Level.BROKEN, cause=cause or None)
+        is_passing = cause in ("frozen", "unprotected")  # HA is just taking the guest on, or moving it
+        return Statement(Code.HA_STAYS_OFF, Level.GAP if is_passing else Level.BROKEN, cause=cause or None)
     usable = (each for each in facts.replicas if each.node == target and each.usable)
     replica = max(usable, key=lambda each: each.at, default=None)
     time = None if replica is None or replica.loses_nothing else _as_of(replica)

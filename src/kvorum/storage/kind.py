@@ -314,6 +314,10 @@ class StorageKind(KindDeclaration, ABC):
             return False
         return True
 
+    def devices_blocking(self, content: str) -> set[str]:
+        """Names the devices of a type of content, as far as they are known (see ``host/backing.py``)."""
+        return set()
+
     @abstractmethod
     def status_blocking(self) -> StorageStatus:
         """Returns the free and used space. Call it in a thread. Raises ``StorageError`` or ``OSError``."""

@@ -115,8 +115,8 @@ def test_a_long_log_is_shortened() -> None:
 async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     reporter, _ = make_reporter(tmp_path, store)
-    await reporter.record_success(104, 100.0, "nas")
-    await reporter.record_success(105, 200.0, "nas")
+    await reporter.record_success(104, 100.0, "nas", ())
+    await reporter.record_success(105, 200.0, "nas", ())
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: record.last_success for vmid, record in overdue.decode(file.data).items()} == {

@@ -39,3 +39,10 @@ async def test_a_guest_with_a_job_is_a_problem_until_it_has_a_recent_backup() ->
     assert await listed(states, {105: now - 9 * 86400}) == expected
     assert overdue.updated_states(states, [104], [104], 1.0)[104].last_failure == now
     assert await listed(states | {104: good}, dict.fromkeys((103, 104, 105), now)) == []
+
+    damaged = tuple(Entry(vmid, owner, now, now, False, now) for vmid in (103, 106))
+    await store.publish(backup_lists.KEYS[0], *backup_lists.encode([BackupList("local", now, damaged)]))
+    found = {int(each.object.id): each.code for each in await find_problems(store, verdicts)}
+    assert found[103] == found[106] == "backup-test-failed", "with a job or without"
+    judged = verdicts.of_backups(range(103, 107))
+    assert set(found) == {vmid for vmid, each in judged.items() if each.level == "broken"}

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import datetime
+import json
 import random
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from kvorum.backup.jobs.overdue import BackupState
-from kvorum.cli.output.protection import SENTENCES
+from kvorum.cli.output.protection import SENTENCES, brief
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.findings import Finding
 from kvorum.guests.configs import parse_config
@@ -19,6 +21,7 @@ from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owner_of
 from kvorum.protection.layout import Layout, layout_of
+from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import Report, SyncState
@@ -102,6 +105,7 @@ BACKUPS = {
     "not listable": (stock({"n2/nas": None}), {}, "backup-unknown unreachable"),
     "its lister is lost": (stock(offline="n2"), {}, "backup-unknown unlisted"),
     "disabled": (stock(config=f"{STORAGES.rstrip()}\n\tdisable\n"), {}, "backup-unknown unusable"),
+    "unreadable": (stock({"n2/nas": [older(0, unreadable=True)]}), {}, "backup-unknown unreadable"),
     "just made": (stock({}, at=LAST), {}, "backup-unknown unlisted"),
     "on a former node": (stock({"n3/usb": [BACKUP]}), LOCAL, "backup-ok"),
     "on a lost node": (stock({"n3/usb": [BACKUP]}, offline="n3"), LOCAL, "backup-unknown offline"),
@@ -125,7 +129,9 @@ def test_only_a_recent_backup_that_a_storage_lists_is_fine(case: str) -> None:
         ({"n1/local": [BACKUP], "n2/nas": [older(9)]}, ["backup-beside-disk"]),
         ({"n1/local": [BACKUP], "n2/nas": [BACKUP]}, []),
         ({"n1/usb": [BACKUP]}, ["backup-on-node"]),
-        ({"n2/local": [BACKUP]}, []),
+        ({"n2/local": [BACKUP]}, ["backup-in-cluster"]),
+        ({"n1/local": [BACKUP], "n2/local": [BACKUP]}, ["backup-in-cluster"]),
+        ({"n1/usb": [BACKUP], "n2/local": [BACKUP]}, []),
     ],
 )
 def test_a_backup_that_is_lost_with_the_disk_is_named(backups: Any, expected: list[str]) -> None:
@@ -195,6 +201,7 @@ def test_a_replica_is_fine_only_if_it_is_usable_and_kept_fresh(fields: dict[str,
         ({"ha": Ha(True, Fate(100, "n2"), is_off=True)}, "ha-moves fine"),
         ({"ha": Ha(True, Fate(100, "", Finding("replica")), is_off=True)}, "ha-stays gap"),
         ({"ha": Ha(True, Fate(100, "n2"), is_current=False)}, "ha-unknown unknown"),
+        ({"ha": Ha(True, Fate(100, "", Finding("unprotected")))}, "ha-stays-off gap"),
         ({"ha": None}, "ha-unknown unknown"),
         ({"is_online": False}, "ha-node-offline broken"),
         ({"replicas": [replace(REPLICA, neglect=Neglect.DISABLED)]}, "ha-starts gap"),
@@ -222,5 +229,70 @@ def test_long_lists_are_split_and_count_only_as_a_whole() -> None:
 
 
 def test_the_command_and_the_manual_explain_every_code() -> None:
-    manual = (Path(__file__).parents[3] / "docs/protection.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/reference/verdicts.md").read_text()
     assert set(SENTENCES) == set(Code) == {code for code in Code if f"`{code}`" in manual}
+
+
+TWINS = stock({"n1/local": [older(0, name=7)], "n2/local": [Entry(100, BACKUP.owner, LAST + 70, name=7)]})
+FAILED = older(0, tested=NOW - 9, tested_backup=LAST)
+BARE: dict[str, Any] = {"jobs": [], "record": BackupState(), "replicas": [], "ha": Ha(False)}
+
+
+def test_a_backup_on_two_nodes_is_fine_and_names_them_only_to_those_who_see_the_storage() -> None:
+    found = verdict(TWINS)
+    assert (found.level, found.backup[0].places) == (Level.FINE, ("n1", "n2"))
+    assert row_of(found, lambda *_: False)["backup"][0].places is None
+
+
+@pytest.mark.parametrize(
+    ("twin", "first", "level"),
+    [
+        (BACKUP, "backup-test-failed n1", Level.BROKEN),
+        (older(1, tested=NOW, passed=True, tested_backup=LAST - DAY), "backup-test-failed n1", Level.BROKEN),
+        (older(0, tested=NOW - 99, passed=True, tested_backup=LAST), "backup-test-failed n1", Level.BROKEN),
+        (older(0, tested=NOW, passed=True, tested_backup=LAST), "backup-ok n2", Level.GAP),
+    ],
+)
+def test_a_backup_that_has_failed_its_test_is_never_green(twin: Entry, first: str, level: Level) -> None:
+    found = verdict(stock({"n1/local": [FAILED], "n2/local": [twin]}))
+    assert (f"{found.backup[0].code} {found.backup[0].node}", found.level) == (first, level)
+
+
+def test_a_later_test_of_an_older_backup_does_not_hide_a_failure() -> None:
+    tests = {1: Verification(state="ok", time=9, text=""), 2: Verification(state="failed", time=8, text="")}
+    (entry,) = backup_lists.entries_of(
+        Volume(volid="", content="backup", format="", size=1, vmid=100, ctime=at, verification=test)
+        for at, test in tests.items()
+    )
+    assert entry.has_failed
+
+
+def test_a_waiver_ends_a_gap_but_hides_nothing_that_is_set_up() -> None:
+    both = ("backup", "ha")
+    assert verdict(stock({}), waived=both, **BARE).level is Level.FINE
+    assert {verdict(stock({}), waived=[one], **BARE).level for one in both} == {Level.GAP}
+    found = verdict(stock({}), waived=both, ha=Ha(True, Fate(100, "", Finding("replica"))))
+    assert found.backup[0].level is found.ha[0].level is Level.BROKEN
+
+
+def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None:
+    def lines(*found: Verdict) -> list[str]:
+        def plain(pairs: Any) -> Any:
+            return {key: value for key, value in pairs if value is not None}
+
+        rows = msgspec.json.encode([row_of(each, lambda *_: True) for each in found])
+        return brief(json.loads(rows, object_pairs_hook=plain)).splitlines()
+
+    first, _, last = lines(verdict(TWINS), verdict(vmid=9000, layout=Layout(is_template=True), **BARE))
+    assert first == "VM 100: backup from 2026-03-14 02:00 on n1 and n2, replica on n2, HA"
+    assert last == "1 of 1 protected. All is well."
+    assert lines(
+        verdict(stock({"n2/nas": [FAILED]})), verdict(vmid=101, **BARE), verdict(vmid=102, **BARE)
+    ) == [
+        "VM 101, VM 102: gap",
+        "  Backup   none",
+        "  HA       not under HA",
+        "VM 100: broken",
+        "  Backup   from 2026-03-14 02:00 on nas, but its restore test failed",
+        "0 of 3 protected. 'pvenode problems' says what to do.",
+    ]

@@ -1543,7 +1543,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1552,6 +1552,7 @@ export interface Answers {
             names?: Array<string>;
             percent?: number;
             reason?: string;
+            places?: Array<string>;
           }>;
         };
         ha: {
@@ -1575,7 +1576,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1584,6 +1585,7 @@ export interface Answers {
             names?: Array<string>;
             percent?: number;
             reason?: string;
+            places?: Array<string>;
           }>;
         };
         backup: {
@@ -1607,7 +1609,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1616,6 +1618,7 @@ export interface Answers {
             names?: Array<string>;
             percent?: number;
             reason?: string;
+            places?: Array<string>;
           }>;
         };
         targets: Array<string>;
@@ -1648,7 +1651,7 @@ export interface Answers {
       type: "qemu" | "lxc";
       level: "fine" | "note" | "unknown" | "gap" | "broken";
       backup: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1657,9 +1660,10 @@ export interface Answers {
         names?: Array<string>;
         percent?: number;
         reason?: string;
+        places?: Array<string>;
       }>;
       test?: {
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1668,9 +1672,10 @@ export interface Answers {
         names?: Array<string>;
         percent?: number;
         reason?: string;
+        places?: Array<string>;
       };
       replica: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1679,9 +1684,10 @@ export interface Answers {
         names?: Array<string>;
         percent?: number;
         reason?: string;
+        places?: Array<string>;
       }>;
       ha: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1690,9 +1696,12 @@ export interface Answers {
         names?: Array<string>;
         percent?: number;
         reason?: string;
+        places?: Array<string>;
       }>;
+      template?: 0 | 1;
     }>;
   };
+  "PUT /kvorum/cluster/protection": { data: null };
   "DELETE /kvorum/cluster/qdevice": { data: string };
   "GET /kvorum/cluster/qdevice": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/qdevice": { data: string };

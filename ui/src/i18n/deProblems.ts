@@ -218,6 +218,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":
       "{guest} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
+    "backup-test-failed":
+      "Die neueste Sicherung von {guest} hat den Restore-Test nicht bestanden.|Sichern Sie die VM erneut, und testen Sie die neue Sicherung.",
     "backup-missing":
       "Von {guest} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
     "backup-package-missing":

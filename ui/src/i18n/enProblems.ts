@@ -81,6 +81,7 @@ export const enProblems = {
     "backup-failed":
       "The last backup of {guest} failed.|Read the log of its task, and check the job's storage. Then back it up again.",
     "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
+    "backup-test-failed": "The newest backup of {guest} has failed its restore test.|",
     "backup-missing": "No backup of {guest} is left, although it has a backup job.|",
     "guest-disk-failed":
       "A disk of {guest} has failed: {reason}.|Mend its storage, or restart it from its replica on {node}.",

@@ -49,6 +49,12 @@ class BackupState(msgspec.Struct, frozen=True):
     """The storage that got the last good backup; empty for a ``dumpdir``."""
     node: str = ""
     """The node that made the last good backup."""
+    disks: tuple[str, ...] | None = None
+    """The keys of the disks or mount points in the last good backup. Kvorum 0.4 drops this field."""
+
+    def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
+        """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""
+        return self.disks if int(self.last_success) <= backup_time <= self.ended else None
 
 
 def decode(data: bytes) -> dict[int, BackupState]:

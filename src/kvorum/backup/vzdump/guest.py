@@ -90,8 +90,10 @@ class GuestBackups:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
         return await target_of(self._storages, self._manager.type_of(vmid), vmid, options)
 
-    async def back_up(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
-        """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""
+    async def back_up(
+        self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str
+    ) -> tuple[int, tuple[str, ...]]:
+        """Back up a guest. Returns the bytes written, and the disks' keys. Raises ``KvorumError``."""
         options = target.options
         running = self._manager.running(vmid) is not None
         config = self._manager.registry.config(vmid)
@@ -142,7 +144,7 @@ class GuestBackups:
                 log.line("adding notes to backup")
             identity = identities.token_of(self._manager.store, vmid)
             await target.complete(point.id, packed, self._notes(config, options), identity, log)
-        return packed.file_bytes
+        return packed.file_bytes, tuple(point.disks)
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
         """Remove the guest's backups that the retention rules don't keep. Those of an earlier guest stay."""

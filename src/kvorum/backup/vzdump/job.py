@@ -145,9 +145,9 @@ class BackupJobs:
             hook = HookScript(options.script, log.line, {**environment, "HOSTNAME": name})
             await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
-            size = await self._backups.back_up(vmid, target, hook, log, who)
+            size, disks = await self._backups.back_up(vmid, target, hook, log, who)
             # The backup is good, even if a later step fails.
-            await self._reporter.record_success(vmid, start_time, options.storage)
+            await self._reporter.record_success(vmid, start_time, options.storage, disks)
             await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})")

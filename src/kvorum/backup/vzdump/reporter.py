@@ -33,13 +33,15 @@ class BackupReporter:
         self._notifier = notifier
         self._defaults = defaults
 
-    async def record_success(self, vmid: int, start_time: float, storage: str) -> None:
+    async def record_success(
+        self, vmid: int, start_time: float, storage: str, disks: tuple[str, ...]
+    ) -> None:
         """Record a guest's successful backup in backup-state.json.
 
         ``start_time`` is the time at which the backup started, in Unix seconds. ``storage`` is empty for a
         backup to a ``dumpdir``.
         """
-        place = {"storage": storage, "node": self._store.node}
+        place = {"storage": storage, "node": self._store.node, "disks": disks}
         await self._record([vmid], last_success=start_time, last_failure=0.0, ended=time.time(), **place)
 
     async def record_failure(self, vmids: Sequence[int]) -> None:
@@ -47,7 +49,7 @@ class BackupReporter:
         if vmids:
             await self._record(vmids, last_failure=time.time())
 
-    async def _record(self, vmids: Sequence[int], **fields: float | str) -> None:
+    async def _record(self, vmids: Sequence[int], **fields: object) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}

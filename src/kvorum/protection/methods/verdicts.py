@@ -1,4 +1,4 @@
-"""The API method that says how well each guest is protected."""
+"""The API methods that say how well each guest is protected, and what it needs."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Command, Context, LoggedIn, Parameters, Vmid, method
+from kvorum.interface import Boolean, Command, Context, LoggedIn, Parameters, Privilege, Vmid, method
+from kvorum.protection import waivers
 from kvorum.protection.verdict import Code, Level, Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
+from kvorum.protection.waivers import Need
 
 Rights = Callable[[str, str], bool]
 _SEES_STORAGE = ("Datastore.Audit", "Datastore.AllocateSpace", "Datastore.Allocate")
@@ -20,6 +22,12 @@ _SEES_STORAGE = ("Datastore.Audit", "Datastore.AllocateSpace", "Datastore.Alloca
 
 class VerdictQuestion(Parameters):
     vmid: Vmid | None = Field(None, description="List only this guest.")
+
+
+class Needs(Parameters):
+    vmid: Vmid
+    ha: Boolean | None = Field(None, description="Whether the guest needs HA.")
+    backup: Boolean | None = Field(None, description="Whether the guest needs a backup.")
 
 
 class VerdictRow(TypedDict):
@@ -37,6 +45,7 @@ class VerdictRow(TypedDict):
     replica: list[Statement]
     """Empty on a single node and for a template, like ``ha``."""
     ha: list[Statement]
+    template: NotRequired[bool]
 
 
 @method("GET", "/kvorum/cluster/protection", permission=LoggedIn(), protected=True,
@@ -47,8 +56,7 @@ async def verdicts(ctx: Context, p: VerdictQuestion) -> list[VerdictRow]:
     """
     if p.vmid is not None:
         ctx.require(f"/vms/{p.vmid}", "VM.Audit")
-        if str(p.vmid) not in ctx.store.guests():
-            raise ParameterError({"vmid": f"there is no guest {p.vmid}"})
+        _require_guest(ctx, p.vmid)
     reader, (voters, _) = ctx.service(Verdicts), await present_shape(ctx.store)
     found = await reader.of_all(voters) if p.vmid is None else reader.of([p.vmid], voters)
     is_allowed = ctx.rights()
@@ -56,11 +64,34 @@ async def verdicts(ctx: Context, p: VerdictQuestion) -> list[VerdictRow]:
     return [row_of(each, is_allowed) for each in visible]
 
 
+@method("PUT", "/kvorum/cluster/protection", permission=Privilege("/vms/{vmid}", "VM.Config.Options"),
+        protected=True, commands=(Command("pvecm needs", "vmid"),))  # fmt: skip
+async def set_needs(ctx: Context, p: Needs) -> None:
+    """Say whether a guest needs HA and a backup. What it does not need is no gap in its protection.
+    This changes no job and no HA resource.
+    """
+    _require_guest(ctx, p.vmid)
+    given: dict[Need, bool | None] = {"ha": p.ha, "backup": p.backup}
+    if not (needs := {need: value for need, value in given.items() if value is not None}):
+        raise ParameterError({"ha": "set 'ha' or 'backup': 0 if the guest does not need it, 1 if it does"})
+    await waivers.change(ctx.store, p.vmid, needs, ctx.identity.name)
+
+
+def _require_guest(ctx: Context, vmid: int) -> None:
+    if str(vmid) not in ctx.store.guests():
+        raise ParameterError({"vmid": f"there is no guest {vmid}"})
+
+
 def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
     """Returns a verdict without the names that the user may not see: of storages, and of HA's targets."""
 
+    def sees(storage: str) -> bool:
+        return any(is_allowed(f"/storage/{storage}", privilege) for privilege in _SEES_STORAGE)
+
     def shown(finding: Statement) -> Statement:
-        if finding.storage and not any(is_allowed(f"/storage/{finding.storage}", p) for p in _SEES_STORAGE):
+        if finding.places and not all(map(sees, verdict.storages)):
+            finding = replace(finding, places=None)
+        if finding.storage and not sees(finding.storage):
             return replace(finding, storage=None, node=None)
         if finding.code in (Code.HA_STARTS, Code.HA_MOVES) and not is_allowed("/", "Sys.Audit"):
             return replace(finding, node=None)
@@ -79,4 +110,6 @@ def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
     )
     if verdict.test is not None:
         row["test"] = verdict.test
+    if facts.layout.is_template:
+        row["template"] = True
     return row

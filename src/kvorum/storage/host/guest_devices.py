@@ -46,8 +46,8 @@ def attached(store: Store) -> frozenset[str]:
 
 def is_guests(device: str, drives: Collection[str]) -> bool:
     """Returns whether a device is a guest's volume or one of ``drives``, or is built on such a device."""
-    names = {_kernel_name(drive) for drive in drives}
-    layers = _layers(ROOT / "sys/class/block" / _kernel_name(device))
+    names = {kernel_name(drive) for drive in drives}
+    layers = layers_of(ROOT / "sys/class/block" / kernel_name(device))
     return any(layer.name in names or _is_volume(layer) for layer in layers)
 
 
@@ -61,15 +61,16 @@ def served() -> list[str]:
     return [name for each in folders for name in (each.name, f"block/{value_in(each / 'dev')}")]
 
 
-def _kernel_name(device: str) -> str:
+def kernel_name(device: str) -> str:
+    """Returns the name that a path below /dev has in sysfs."""
     return Path(os.path.realpath(ROOT / device.lstrip("/"))).name
 
 
-def _layers(link: Path) -> Iterator[Path]:
+def layers_of(link: Path) -> Iterator[Path]:
     """Yields the folders in sysfs of a device, and of all devices below it."""
     yield (folder := Path(os.path.realpath(link)))
     for lower in [folder.parent] if (folder / "partition").exists() else folder.glob("slaves/*"):
-        yield from _layers(lower)
+        yield from layers_of(lower)
 
 
 def _is_volume(folder: Path) -> bool:

@@ -23,6 +23,8 @@ class Mounted:
     """The options that the file system really uses, such as ``vers=4.2``."""
     is_writable: bool = True
     """Whether it was mounted for writing. After an error, the file system may refuse that all the same."""
+    source: str = ""
+    """The device, the dataset or the export that was mounted."""
 
 
 def read(table: Path = TABLE) -> Iterator[Mounted]:
@@ -33,7 +35,7 @@ def read(table: Path = TABLE) -> Iterator[Mounted]:
         major, _, minor = fields[2].partition(":")
         path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
         device, options = os.makedev(int(major), int(minor)), frozenset(system_fields[-1].split(","))
-        yield Mounted(path, system_fields[0], device, options, fields[5].startswith("rw"))
+        yield Mounted(path, system_fields[0], device, options, fields[5].startswith("rw"), system_fields[1])
 
 
 def of_file(path: Path) -> Mounted | None:

@@ -35,7 +35,7 @@ from kvorum.storage.disks import (
 )
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
-from kvorum.storage.host import in_use
+from kvorum.storage.host import backing, in_use
 from kvorum.storage.images import disk_files, image_locks, inspection, marks, operations, qcow2, stamps
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory import attributes, copied_snapshots
@@ -371,6 +371,9 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     async def is_unwritten(self, volume: VolumeId, stamp: str) -> bool:
         return await self.access(stamps.matches, self.path(volume), stamp)
+
+    def devices_blocking(self, content: str) -> set[str]:
+        return backing.of_folder(self._folder(content))
 
     def status_blocking(self) -> StorageStatus:
         self._activate()

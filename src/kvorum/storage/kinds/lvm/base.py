@@ -15,7 +15,7 @@ from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage, base_reassign_error, numbers
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
-from kvorum.storage.host import in_use
+from kvorum.storage.host import backing, in_use
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.kinds.lvm import group
 from kvorum.storage.kinds.lvm.commands import LvmError
@@ -86,6 +86,9 @@ class LogicalStorage(DiskStorage, Activation, Bases):
         shared = resources.cache.setdefault(f"lvm:{name}", Group(name, locator))
         assert isinstance(shared, Group)
         self.group, self._resources = shared, resources
+
+    def devices_blocking(self, content: str) -> set[str]:
+        return backing.of_volume_group(self.entry.options["vgname"])
 
     @abstractmethod
     def _is_own(self, volume: Logical) -> bool:

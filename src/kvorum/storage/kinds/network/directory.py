@@ -84,6 +84,10 @@ class NetworkStorage(DirectoryStorage):
     async def activate(self) -> None:
         await self._check()
 
+    def devices_blocking(self, content: str) -> set[str]:
+        place = [self.entry.options.get(key, "") for key in ("server", "export", "share")]
+        return {" ".join(place)} if any(place) else set()
+
     def status_blocking(self) -> StorageStatus:
         status = self._mounts.probe(self.mount)
         self._make_folders_once(status.device)

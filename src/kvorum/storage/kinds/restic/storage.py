@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Self, TypeVar
 
 import msgspec
@@ -17,7 +18,7 @@ from kvorum.storage import prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.host import silence
+from kvorum.storage.host import backing, silence
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
 from kvorum.storage.kinds.restic.address import address_error
@@ -174,6 +175,10 @@ class ResticStorage(BackupStorage[Snapshot]):
             backup.name: backup for backup in self._reader.read().backups if vmid in (None, backup.vmid)
         }
         return [self._volume(backups[name]) for name in sorted(backups)]
+
+    def devices_blocking(self, content: str) -> set[str]:
+        address = self.entry.options.get("repository", "")
+        return backing.of_folder(Path(address)) if address.startswith("/") else set()
 
     def status_blocking(self) -> StorageStatus:
         if not self._is_empty():

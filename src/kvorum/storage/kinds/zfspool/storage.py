@@ -32,7 +32,7 @@ from kvorum.storage.disks import (
 )
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import NoVolume, StorageError
-from kvorum.storage.host import device_stamps, in_use, programs
+from kvorum.storage.host import backing, device_stamps, in_use, programs
 from kvorum.storage.images import stamps
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.zfspool import foreign, zfs, zvols
@@ -402,6 +402,9 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
     async def is_marked(self, volume: VolumeId) -> bool:
         dataset = self._dataset(volume)
         return (await asyncio.to_thread(zfs.properties, (_MARK,), dataset))[dataset][_MARK] == "on"
+
+    def devices_blocking(self, content: str) -> set[str]:
+        return backing.of_dataset(self.pool)
 
     def status_blocking(self) -> StorageStatus:
         self._activate()
