@@ -6,6 +6,7 @@ import re
 
 from kvorum.backup.jobs import JOB_TYPE, checks, overdue
 from kvorum.backup.jobs.coverage import selections
+from kvorum.backup.vzdump.options import AUTO
 from kvorum.core import plain_text
 from kvorum.core.sections import Section
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
@@ -17,6 +18,12 @@ _NODE = NodeOptions(
     "job '{id}' ran only on node '{node}' and was disabled",
     parse=scheduler.GUARDS.parse,
     orphan=lambda job: scheduler.GUARDS.changed(job, {"enabled": "0"}, {"node"}),
+)
+_SECOND_NODE = NodeOptions(
+    ("second-node",),
+    "job '{id}' kept its second copies on node '{node}', and now chooses another node",
+    parse=scheduler.GUARDS.parse,
+    orphan=lambda job: scheduler.GUARDS.changed(job, {"second-node": AUTO}),
 )
 
 
@@ -59,8 +66,8 @@ FILES = (
         check=checks.problems,
         lists=tuple(Listed(path + one, "id") for path in _LISTS for one in ("", "/{id}")),
         report=str,
-        rename_node=_NODE.rename,
-        remove_node=_NODE.remove,
+        rename_node=lambda text, old, new: _SECOND_NODE.rename(_NODE.rename(text, old, new), old, new),
+        remove_node=lambda text, node: _SECOND_NODE.remove(_NODE.remove(text, node), node),
         remove_guest=_remove_from_jobs,
     ),
     ClusterFile(checks.CRON_FILE, check=checks.cron_problems),

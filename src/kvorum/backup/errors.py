@@ -2,6 +2,7 @@
 
 KvorumError
 └── BackupError         500, a backup could not be made or restored
+    ├── DamagedSource   500, a worker process has met a ``DamagedArchive``
     └── DamagedArchive  500, a file is not a VMA archive, or is damaged or incomplete
 """
 
@@ -19,3 +20,7 @@ class DamagedArchive(BackupError):
     """A file is not a VMA archive, or is damaged or incomplete. The message says what is wrong with it."""
 
     default_code = ErrorCode.BACKUP_DAMAGED
+
+
+class DamagedSource(BackupError):
+    """A worker process has found the archive that it reads damaged."""

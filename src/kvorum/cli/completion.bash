@@ -778,7 +778,7 @@ declare -gA _kvorum_options=(
     ['qm vncproxy']='--generate-password --websocket --help --output-format'
     ['qm wait']='--timeout --help --output-format'
     ['qmrestore']='--archive-node --bwlimit --force --live-restore --pool --shutdown --start --storage --unique --help --output-format'
-    ['vzdump']='--all --bwlimit --compress --dumpdir --exclude --exclude-path --fleecing --ionice --job-id --lockwait --mailnotification --mailto --maxfiles --mode --notes-template --notification-mode --notification-policy --notification-target --pbs-change-detection-mode --performance --pigz --pool --protected --prune-backups --quiet --remove --restore-test --script --stdexcludes --stdout --stop --stopwait --storage --tmpdir --zstd --help --output-format'
+    ['vzdump']='--all --bwlimit --compress --dumpdir --exclude --exclude-path --fleecing --ionice --job-id --lockwait --mailnotification --mailto --maxfiles --mode --notes-template --notification-mode --notification-policy --notification-target --pbs-change-detection-mode --performance --pigz --pool --protected --prune-backups --quiet --remove --restore-test --script --second-node --second-storage --stdexcludes --stdout --stop --stopwait --storage --tmpdir --zstd --help --output-format'
 )
 declare -gA _kvorum_arguments=(
     ['ha-manager add']='sid'

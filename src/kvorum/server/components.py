@@ -151,6 +151,23 @@ def restores(base: Base) -> Part:
     return add(Exports, Exports(base.store, base.paths.run / "exports")).running()
 
 
+@component("backup.twins", records=["{state}/owed-copies", "{state}/backup-copies"], needs=["restores"])
+def twins(base: Base) -> Part:
+    from kvorum.backup.restore.remote import Exports
+    from kvorum.backup.twins.copier import Copier
+    from kvorum.backup.twins.debts import CHECK, Twins
+    from kvorum.backup.twins.writer import Writer
+    from kvorum.container.volumes.views import Views
+
+    add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state
+    writer = Writer(get(GuestManager), get(Views), state / "backup-copies", base.paths.run / "exports")
+    get(Recovery).add(add(Writer, writer).finisher)
+    copier = Copier(store, base.storages, base.peers, writer, get(Exports))
+    owed = add(Twins, Twins(store, base.storages, base.tasks, copier, state / "owed-copies"))
+    base.services.checks.add(CHECK, owed.problems, on=[owed.changed.watch])
+    return owed.running()
+
+
 @component("ha.outlook", "ha.status.rescues", "replication.jobs.freshness_reader")
 def forecast(base: Base) -> None:
     from kvorum.ha.outlook.prospects import Prospects

@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 from functools import partial
 
+import msgspec
+
 from kvorum.core import clock
-from kvorum.core.errors import KvorumError
+from kvorum.core.error_codes import Cause
+from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.interface import Peers
+from kvorum.tasks.runner import TaskRunner
 
 ASK_TIMEOUT_S = 20.0
 WAIT_S = 30.0
@@ -15,6 +19,7 @@ WAIT_S = 30.0
 MAX_FAILURES = 10
 """How many status requests in a row may fail. A few are tolerated, because the node may be restarting."""
 RETRY_DELAY_S = 2.0
+REPORT_S = 1.0
 
 
 async def wait_for_task(peers: Peers, node: str, upid: str) -> str:
@@ -35,3 +40,31 @@ async def wait_for_task(peers: Peers, node: str, upid: str) -> str:
     while (status := await ask_patiently()) is None:
         pass
     return str(status)
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """How far a task is. Nodes exchange it, so fields may only be added."""
+
+    has_ended: bool
+    progress: float = 0.0
+    error: str = ""
+    cause: Cause | None = None
+    warnings: list[str] = []
+
+
+async def report(tasks: TaskRunner, upid: str) -> Report:
+    """Returns a task's result, or its progress if it still runs after ``REPORT_S``."""
+    try:
+        record = await tasks.wait(upid, REPORT_S)
+    except DeadlineExceeded:
+        return Report(has_ended=False, progress=tasks.find(upid).progress or 0.0)
+    try:
+        lines = await tasks.lines(upid)
+    except KvorumError:
+        lines = []
+    if record.succeeded:
+        warnings = [line.removeprefix("WARN: ") for line in lines if line.startswith("WARN: ")]
+        return Report(has_ended=True, progress=1.0, warnings=warnings)
+    # A backup's status is only "job errors".
+    reasons = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")]
+    return Report(has_ended=True, error=reasons[-1] if reasons else record.status, cause=record.cause)

@@ -57,7 +57,7 @@ DELETIONS = {
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/cluster/update/package /kvorum/nodes/{node}/update-package
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
-        /kvorum/nodes/{node}/(backup-exports/{id}|vm-images/{image}|protect/task)
+        /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image}|protect/task)
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
 }

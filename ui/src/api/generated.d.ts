@@ -258,6 +258,8 @@ export interface Answers {
       node?: string;
       mode: string;
       storage: string;
+      "second-node"?: string;
+      "second-storage"?: string;
       dumpdir?: string;
       compress?: string;
       zstd?: number | string;
@@ -310,6 +312,8 @@ export interface Answers {
       node?: string;
       mode: string;
       storage: string;
+      "second-node"?: string;
+      "second-storage"?: string;
       dumpdir?: string;
       compress?: string;
       zstd?: number | string;

@@ -543,6 +543,7 @@ export const de: Dictionary = {
       imgdel: "Datei löschen",
       vzdump: "Sicherung",
       qmrestore: "VM {id} wiederherstellen",
+      backupcopy: "Sicherungen kopieren",
       restoretest: "Sicherung von VM {id} testen",
       vncproxy: "Konsole von",
       spiceproxy: "SPICE von VM",

@@ -315,6 +315,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Für das Fence-Gerät {device} steht ein Geheimnis in /etc/pve/ha/fence.cfg: {options}.|Verschieben Sie es mit „ha-manager fence-set {device}“ dorthin, wo nur root es lesen kann.",
     "smb-mount-unsafe":
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
+    "backup-copy-failed":
+      "Sicherungen des Knotens {node} fehlt die zweite Kopie: {reason}.|Beheben Sie die Ursache, oder ändern Sie den Job. Der Knoten holt die Kopien dann selbst nach.",
     "backup-key-missing":
       "Der Storage {storage} hat verschlüsselte Backups, aber keinen Schlüssel. Seine neuen Backups sind deshalb nicht verschlüsselt.|Führen Sie „pvesm set {storage} --encryption-key FILE“ aus. Die Schlüssel, die dieser Cluster benutzt hat, liegen in /etc/pve/priv/storage/old-keys.",
     "sandbox-unavailable":

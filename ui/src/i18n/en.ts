@@ -524,6 +524,7 @@ export const en = {
       imgdel: "Delete file",
       vzdump: "Back up",
       qmrestore: "Restore VM",
+      backupcopy: "Copy backups",
       restoretest: "Test a backup of VM",
       vncproxy: "Console of",
       spiceproxy: "SPICE of VM",

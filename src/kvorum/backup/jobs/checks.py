@@ -12,6 +12,7 @@ from kvorum.access.checks import SYNC_JOB
 from kvorum.backup.jobs import JOB_TYPE, coverage, scripts, settings
 from kvorum.backup.methods.jobs import JobId, JobParameters
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters
+from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing, words
 from kvorum.core.plain_text import lines, stripped, visible
@@ -33,6 +34,9 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
     if "maxfiles" in options:
         yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
+    for key, kind in (("second-node", Named.NODE), ("second-storage", Named.BACKUP_STORAGE)):
+        if options.get(key, AUTO) != AUTO:  # the job still makes the first copy
+            yield from missing(job.line_of(key), key, kind, [options[key]], known)
     yield from scripts.problems(job, known)
     for key in ("vmid", "exclude"):  # the job still backs up the other guests
         vmids = filter(str.isdecimal, words(options.get(key, "")))

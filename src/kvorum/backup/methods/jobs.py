@@ -15,20 +15,24 @@ from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
+from kvorum.backup.vzdump.options import Second
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.features import SECOND_COPIES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import Mount
-from kvorum.guests.registry import Registry, config_file, owners
+from kvorum.guests.registry import Registry, config_file, containers, owners
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
+from kvorum.storage import Storages
 from kvorum.store.file_checks import FileChecks
+from kvorum.store.node_versions import node_versions
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
@@ -39,6 +43,7 @@ _SELECTIONS = (("vmid",), ("pool",), ("all", "exclude"))
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
                     "stdexcludes", "stop"})  # fmt: skip
+_PLACES = frozenset({"storage", "dumpdir", "compress", "second-storage", "second-node"})
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 
 
@@ -162,6 +167,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     _check_settings(ctx, settings)
     if "schedule" not in settings:
         raise ParameterError({"schedule": "is missing; set when the job runs, such as 'sat 02:00'"})
+    await _check_second_place(ctx, settings)
     id = p.id or f"backup-{secrets.token_hex(4)}-{secrets.token_hex(2)}"
 
     def add(file: SectionFile) -> SectionFile:
@@ -184,6 +190,9 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     for name in ("delete", "digest"):
         settings.pop(name, None)
     _check_settings(ctx, settings)
+    if _PLACES & {*settings, *p.delete}:
+        kept = {key: value for key, value in _job(ctx, p.id).options.items() if key not in p.delete}
+        await _check_second_place(ctx, kept | settings)
     await change_jobs(
         ctx.store, lambda file: _updated(ctx, p, settings, file), who=ctx.identity.name, digest=p.digest
     )
@@ -310,6 +319,28 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
     if "maxfiles" in settings:
         ctx.warnings.append(MAXFILES.format(settings["maxfiles"]))
+
+
+async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None:
+    """Raise ``KvorumError`` if a job's second place can't work. Warn about nodes that don't know it."""
+    if Second.of(settings, "") is None:
+        return
+    from kvorum.backup.twins import places
+
+    if "dumpdir" in settings:
+        raise ParameterError({"dumpdir": "a job with a second place needs 'storage' instead"})
+    merged, config, store = await _defaults(ctx) | dict(settings), ctx.service(Storages).config(), ctx.store
+    storage = str(merged["storage"])
+    second = Second.of(settings, storage) or Second(storage)
+    places.check(config, store.membership.nodes, storage, second, str(merged["compress"]))
+    if message := node_versions(store).missing_feature_message(SECOND_COPIES):
+        ctx.warnings.append(f"{message} Until then, those nodes make only the first copy.")
+    users, (job,) = store.read("user.cfg"), GUARDS.parse("").with_section("vzdump", "new", settings).sections
+    guests = coverage.covered([job], owners(store.guests()), users.text if users else "")
+    if guests.intersection(containers(store.guests())) and (
+        reason := places.against_containers(config.get(storage), config.get(second.storage))
+    ):
+        raise ParameterError({"second-storage": reason})
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:

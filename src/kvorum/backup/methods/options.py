@@ -82,6 +82,19 @@ class BackupParameters(Parameters):
     storage: StorageName | None = Field(
         None, description="The storage that gets the backups. It must allow the content 'backup'."
     )
+    second_node: NodeName | None = Field(
+        None,
+        alias="second-node",
+        description=(
+            "Another node that keeps a checked copy of each new backup. 'auto' chooses one that is online, "
+            "and also applies while the guest is on the named node."
+        ),
+    )
+    second_storage: StorageName | None = Field(
+        None,
+        alias="second-storage",
+        description="Another storage that keeps a checked copy of each new backup; on 'second-node', if set.",
+    )
     dumpdir: str | None = Field(
         None,
         description=(

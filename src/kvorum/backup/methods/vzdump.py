@@ -19,7 +19,7 @@ from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, BackupDefaults, DefaultsFile
-from kvorum.backup.vzdump.job import BackupJob, BackupJobs
+from kvorum.backup.vzdump.job import BackupJob, BackupJobs, SecondCopies
 from kvorum.backup.vzdump.notice import Recipients
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
@@ -127,7 +127,13 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         for name, value in requested.items()
         if name not in _UNLOGGED_OPTIONS
     )
-    job = BackupJob(vmids, options, arguments, Recipients.of(merged))
+    job = BackupJob(
+        vmids,
+        options,
+        arguments,
+        Recipients.of(merged),
+        twins=_twins(ctx, p, options, str(merged["compress"])),
+    )
     jobs = ctx.service(BackupJobs)
     if p.restore_test and not options.storage:
         raise ParameterError({"restore-test": "needs 'storage'; it can't be used with 'dumpdir'"})
@@ -147,6 +153,23 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
             await start_next_test(ctx, options.storage, vmids, log)
 
     return Work("vzdump", str(vmids[0]) if len(vmids) == 1 else "", run)
+
+
+def _twins(ctx: Context, p: VzdumpParameters, options: BackupOptions, compress: str) -> SecondCopies | None:
+    """Checks the second place of a run, if it has one."""
+    if (second := options.second) is None:
+        return None
+    from kvorum.backup.twins import places
+    from kvorum.backup.twins.debts import Twins
+
+    ctx.require(f"/storage/{second.storage}", "Datastore.AllocateSpace")
+    if p.prune_backups is not None:
+        ctx.require(f"/storage/{second.storage}", "Datastore.Allocate")
+    if not p.job_id:  # a job makes the first copy, whatever has become of its second place
+        places.check(
+            ctx.service(Storages).config(), ctx.store.membership.nodes, options.storage, second, compress
+        )
+    return ctx.service(Twins)
 
 
 async def start_job(services: Services, store: Store, job: Section) -> None:

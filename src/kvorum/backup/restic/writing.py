@@ -163,14 +163,16 @@ async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: st
     # A full backup needs --force. Otherwise restic would choose a parent snapshot itself. That snapshot's
     # modification times are unrelated to these disks, so restic could skip files that have changed.
     parent_options = ("--parent", parent) if parent else ("--force",)
+    at = ("--time", time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(job.time))) if job.time else ()
     command = (
         # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is
         # done, and so could not answer the FUSE requests of that chdir.
         "env", f"--chdir={mount_dir}",
         "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *parent_options,
-        "--tag", ",".join(job.tags), ".",
+        "--tag", ",".join(job.tags), *at, ".",
     )  # fmt: skip
     env = {**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))}
+    env |= {"TZ": "UTC"} if at else {}
     async with Process(command, env=env, stderr=PIPE, ending=ENDING, shares_group=True) as restic:
         outputs = asyncio.create_task(_outputs(restic, job.repository, files))
         await asyncio.wait((outputs, files.failure), return_when=asyncio.FIRST_COMPLETED)

@@ -7,7 +7,9 @@ import contextlib
 import logging
 import time
 import uuid
+from collections.abc import Callable, Coroutine
 from functools import partial
+from typing import Any
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
@@ -23,7 +25,7 @@ from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
 from kvorum.blocks.nbd import NbdError
 from kvorum.container.inside import archives, backups
-from kvorum.container.volumes.views import Export, Views
+from kvorum.container.volumes.views import Export, View, Views
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import FIREWALL_FILE, GuestType
@@ -34,6 +36,7 @@ from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
@@ -189,11 +192,8 @@ class GuestBackups:
         try:
             if not target.options.storage:
                 return await self._run_worker(point, target, progress)
-            kind = self._storages.get(target.options.storage)
-            # A storage with nothing but backups may fill up. Only a new backup makes it prune the old ones.
-            needs = [] if set(kind.entry.content) == {"backup"} else [Need(kind.id, 0)]
-            async with self._storages.space.reserve(needs) as room:
-                return await kind.run_with_watchdog(room.guard(self._run_worker(point, target, progress)))
+            need = Need(target.options.storage, 0)
+            return await guarded(self._storages, need, partial(self._run_worker, point, target, progress))
         except KvorumError as error:
             await target.failed(point.id, error, progress.log)
             raise
@@ -206,11 +206,7 @@ class GuestBackups:
         exports = {key: Export(disk.socket, disk.export) for key, disk in point.disks.items()}
         try:
             async with self._views.mounted(point.config, exports) as view:
-                # A container's devices are made at its start. Proxmox VE can't unpack those in an archive.
-                patterns = ("/dev/?*", *containers.excluded(point.config, target.options))
-                await archives.warn_about_flags(view.tree, progress.log.warn)
-                command = archives.packing(view.tree, [backups.FOLDER], patterns)
-                job = target.tar_job(identity, configs, command, view.used_bytes)
+                job = await tar_job(target, view, point.config, identity, configs, progress.log)
                 return await self._run_job(job, point, progress)
         except KvorumError as error:
             if point.lost_reason:  # tar knows only that a read has failed
@@ -223,7 +219,7 @@ class GuestBackups:
         throttle, throttle_tasks = Throttle(), list[asyncio.Task[None]]()
 
         async def on_start(pid: int) -> None:
-            await self._lower_priority(pid)
+            await lower_priority(self._manager, pid)
             is_throttled = job.ionice >= _LOW_PRIORITY and point.config.type is GuestType.VM
             if is_throttled and (guest := self._manager.qemu(point.vmid)) is not None:
                 throttle_tasks.append(asyncio.create_task(regulate(throttle, guest.monitor, pid, point)))
@@ -239,13 +235,6 @@ class GuestBackups:
                     f"backup paused for {paused} while the {point.config.type.noun} was busy; --ionice 6 "
                     "prevents this"
                 )
-
-    async def _lower_priority(self, pid: int) -> None:
-        """Give a worker a lower priority than the guests. A failure is only logged."""
-        try:
-            await self._manager.starter.resources.lower_priority(pid, "backup")
-        except KvorumError as error:
-            log.warning("a backup may slow down guests: %s", error)
 
     async def _shut_down(self, vmid: int, hold: Hold, options: BackupOptions, log: InfoLog) -> None:
         log.line("stopping virtual guest")
@@ -295,6 +284,34 @@ class GuestBackups:
         settings = {key: value for key, value in config.settings.items() if key not in _OMITTED_KEYS}
         values = {**settings, "description": comments} if comments else settings
         return parse_config(config.vmid, "").edit(values).document.render()
+
+
+async def guarded(storages: Storages, need: Need, write: Callable[[], Coroutine[Any, Any, Packed]]) -> Packed:
+    """Write a backup, and abort if its storage stops answering or gets full. Raises ``KvorumError``."""
+    kind = storages.get(need.storage)
+    # A storage with nothing but backups may fill up. Only a new backup makes it prune the old ones.
+    may_fill = set(kind.entry.content) == {"backup"} and not need.size_bytes
+    async with storages.space.reserve([] if may_fill else [need]) as room:
+        return await kind.run_with_watchdog(room.guard(write()))
+
+
+async def tar_job(
+    target: File, view: View, config: ContainerConfig, identity: str, configs: dict[str, str], log: TaskLog
+) -> Writing:
+    """Returns the job that archives the files of a container's mounted volumes."""
+    # A container's devices are made at its start. Proxmox VE can't unpack those in an archive.
+    patterns = ("/dev/?*", *containers.excluded(config, target.options))
+    await archives.warn_about_flags(view.tree, log.warn)
+    command = archives.packing(view.tree, [backups.FOLDER], patterns)
+    return target.tar_job(identity, configs, command, view.used_bytes)
+
+
+async def lower_priority(manager: GuestManager, pid: int) -> None:
+    """Give a worker a lower priority than the guests. A failure is only logged."""
+    try:
+        await manager.starter.resources.lower_priority(pid, "backup")
+    except KvorumError as error:
+        log.warning("a backup may slow down guests: %s", error)
 
 
 def _is_included(key: str, disk: Disk) -> bool:

@@ -115,12 +115,7 @@ class Holds:
                 await self._start(record.vmid)
             else:
                 await self._manager.resume(record.vmid, origin=Origin.BACKUP)
-        if not record.file:
-            return
-        if record.storage in (entry.id for entry in self._storages.config().entries):
-            # On an unmounted storage, the file would seem to be gone already.
-            await self._storages.get(record.storage).activate()
-        await asyncio.to_thread(programs.run, ("rm", "--force", "--", record.file), REMOVE_DEADLINE_S)
+        await remove_partial(self._storages, record.storage, record.file)
 
     async def _start(self, vmid: int) -> None:
         """Start a guest again. After an interruption, HA may be about to start it on another node."""
@@ -142,3 +137,13 @@ class Holds:
             except Conflict:
                 if not tries_left:
                     raise
+
+
+async def remove_partial(storages: Storages, storage: str, file: str) -> None:
+    """Remove an unfinished archive, unless ``file`` is empty. Raises ``KvorumError``."""
+    if not file:
+        return
+    if storage in (entry.id for entry in storages.config().entries):
+        # On an unmounted storage, the file would seem to be gone already.
+        await storages.get(storage).activate()
+    await asyncio.to_thread(programs.run, ("rm", "--force", "--", file), REMOVE_DEADLINE_S)

@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Protocol
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
@@ -34,6 +35,15 @@ DEFAULT_RECIPIENTS = Recipients()
 """The default recipients. They have no ``mailto``, so the notification matchers decide who is notified."""
 
 
+class SecondCopies(Protocol):
+    """Keeps backups in a second place. ``twins/debts.py`` describes the methods."""
+
+    async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None: ...
+    async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None: ...
+    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> None: ...
+    def release(self, volumes: Collection[str]) -> None: ...
+
+
 @dataclass(frozen=True, slots=True)
 class BackupJob:
     """One run of ``vzdump``: the guests to back up, and the options."""
@@ -43,6 +53,10 @@ class BackupJob:
     arguments: str
     """The options that the caller gave, formatted as command-line arguments for the log."""
     recipients: Recipients = DEFAULT_RECIPIENTS
+    twins: SecondCopies | None = field(default=None, kw_only=True)
+    """Set if the job has a second place."""
+    owed: list[str] = field(default_factory=list, kw_only=True)
+    """The backups that the run has begun, and that need a second copy."""
 
 
 class BackupJobs:
@@ -66,7 +80,11 @@ class BackupJobs:
         command = " ".join(["vzdump", *map(str, job.vmids), job.arguments]).rstrip()
         run = Run(vmids=tuple(job.vmids), command=command, recipients=job.recipients, started=time.time())
         async with self._runs.noted(run):
-            await self._run_and_report(job, command, task_log, who)
+            try:
+                await self._run_and_report(job, command, task_log, who)
+            finally:
+                if job.twins is not None:
+                    job.twins.release(job.owed)
 
     async def _run_and_report(self, job: BackupJob, command: str, task_log: TaskLog, who: str) -> None:
         results: list[Result] = []
@@ -115,8 +133,10 @@ class BackupJobs:
                 while left:
                     async with self._turns.next_guest(turn, left, options.lockwait_s, log.line) as vmid:
                         left.remove(vmid)
-                        results.append(await self._back_up_one(vmid, options, task_log, who))
+                        results.append(await self._back_up_one(vmid, job, task_log, who))
                 if any(result.file for result in results):
+                    if job.twins is not None:  # only now, so that no guest's first copy waits for it
+                        await job.twins.copy_now(job.owed, log)
                     await self._backups.reclaim(options, log)
                 await hook().run("job-end")
             except BaseException as error:
@@ -125,13 +145,13 @@ class BackupJobs:
         succeeded = all(result.file for result in results)
         log.line(f"Backup job finished {'successfully' if succeeded else 'with errors'}")
 
-    async def _back_up_one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
+    async def _back_up_one(self, vmid: int, job: BackupJob, task_log: TaskLog, who: str) -> Result:
         """Back up one guest, and return the result.
 
         If the backup fails with a ``KvorumError``, logs the error and returns a result that shows the
         failure.
         """
-        log, started, target = InfoLog(task_log), time.monotonic(), None
+        log, started, target, options = InfoLog(task_log), time.monotonic(), None, job.options
         name, start_time, succeeded, cause = "", time.time(), False, None
         type = self._manager.type_of(vmid)  # programs parse these lines, which say "VM" for containers too
         log.line(f"Starting Backup of VM {vmid} ({type.api})")
@@ -145,10 +165,13 @@ class BackupJobs:
             hook = HookScript(options.script, log.line, {**environment, "HOSTNAME": name})
             await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
+            if job.twins is not None:
+                job.owed.append(target.volid)
+                await job.twins.owe(vmid, target.volid, options, log)
             size, disks = await self._backups.back_up(vmid, target, hook, log, who)
             # The backup is good, even if a later step fails.
             await self._reporter.record_success(vmid, start_time, options.storage, disks)
-            await self._backups.prune(vmid, options, log)
+            await (job.twins or self._backups).prune(vmid, options, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})")
             log.line(f"Backup finished at {_now()}")

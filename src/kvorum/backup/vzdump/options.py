@@ -18,11 +18,28 @@ Compress = Literal["", "zst", "gz", "lzo"]
 _SUFFIXES: Mapping[str, Compress] = {"0": "", "1": "zst", "zstd": "zst", "gzip": "gz", "lzo": "lzo"}
 _VARIABLE = re.compile(r"\{\{\s*([\w-]+)\s*\}\}")
 NOTES_VARIABLES = ("cluster", "guestname", "node", "vmid")
+AUTO = "auto"
+"""The value of ``second-node`` that leaves the choice to the guest's node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Second:
+    """The second place of a job's backups."""
+
+    storage: str
+    node: str = ""
+    """A node's name or ``AUTO``. Empty if the copy goes to a storage of the guest's node."""
+
+    @classmethod
+    def of(cls, options: Mapping[str, object], storage: str) -> Second | None:
+        """Returns the second place of a job that writes to ``storage``, if it has one."""
+        name, node = (str(options.get(key) or "") for key in ("second-storage", "second-node"))
+        return cls(name or storage, node) if name or node else None
 
 
 @dataclass(frozen=True, slots=True)
 class BackupOptions:
-    """The options of one job."""
+    """The options of one job. Nodes store and exchange them for second copies, so new ones need defaults."""
 
     mode: Mode
     storage: str
@@ -42,6 +59,8 @@ class BackupOptions:
     excluded: tuple[str, ...] = ()
     """The patterns of the files that a container's tar archive leaves out."""
     standard_excludes: bool = True
+    second: Second | None = None
+    job_id: str = ""
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
@@ -53,8 +72,8 @@ class BackupOptions:
         dumpdir = str(merged.get("dumpdir") or "")
         storage = "" if dumpdir else str(merged["storage"])
         template = str(merged.get("notes-template") or "")
-        for name, value in (("notes-template", template), ("protected", merged.get("protected"))):
-            if value and not storage:
+        for name in ("notes-template", "protected", "second-storage", "second-node"):
+            if merged.get(name) and not storage:
                 raise ParameterError({name: "needs 'storage'; it can't be used with 'dumpdir'"})
         check_template(template)
         threads = cast(int, merged["zstd"]) or max(1, processors // 2)
@@ -74,6 +93,8 @@ class BackupOptions:
             rules=_rules(str(merged["prune-backups"])) if storage and merged["remove"] else {},
             excluded=tuple(cast(list[str], merged.get("exclude-path") or ())),
             standard_excludes=bool(merged.get("stdexcludes", True)),
+            second=Second.of(merged, storage),
+            job_id=str(merged.get("job-id") or ""),
         )
 
 

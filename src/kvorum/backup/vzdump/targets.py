@@ -65,6 +65,11 @@ class Target(ABC):
     Only incremental backups use this id.
     """
 
+    @property
+    def volid(self) -> str:
+        """The backup's volume id. Empty in a directory that belongs to no storage."""
+        return self.name
+
     @abstractmethod
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Writing:
         """Returns the worker job that writes the given configuration files and disks to this target.
@@ -95,6 +100,10 @@ class File(Target):
     type: GuestType
     stored: tuple[StorageKind, VolumeId] | None
     """The backup's storage and volume, or ``None`` if the directory belongs to no storage."""
+
+    @property
+    def volid(self) -> str:
+        return str(self.stored[1]) if self.stored else ""
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
         options = self.options
@@ -213,12 +222,25 @@ async def target_of(storages: Storages, type: GuestType, vmid: int, options: Bac
         return await _on_server(storages, kind, type, vmid, options)
     while True:
         now = time.time()  # the clock of strftime lags behind this one
-        stem = f"vzdump-{type.api}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(now))}"
+        stem = _stem(type, vmid, now)
         target = await _named(stem, storages, type, vmid, options)
         if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
             return target
         await _until_second(int(now) + 1)  # or this backup would replace the previous one
+
+
+async def target_of_copy(
+    storages: Storages, type: GuestType, vmid: int, at: int, options: BackupOptions
+) -> Target:
+    """Like ``target_of``, for a copy of the backup that began at the Unix time ``at``."""
+    if isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
+        return await _on_server(storages, kind, type, vmid, options, at)
+    return await _named(_stem(type, vmid, at), storages, type, vmid, options)
+
+
+def _stem(type: GuestType, vmid: int, at: float) -> str:
+    return f"vzdump-{type.api}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(at))}"
 
 
 async def _until_second(second: float) -> None:
@@ -278,7 +300,7 @@ async def _in_repository(
 
 
 async def _on_server(
-    storages: Storages, kind: PbsStorage, type: GuestType, vmid: int, options: BackupOptions
+    storages: Storages, kind: PbsStorage, type: GuestType, vmid: int, options: BackupOptions, at: int = 0
 ) -> Target:
     rows = list((await kind.rows(vmid, type.prefix)).values())
     previous = rows[-1] if rows else None
@@ -295,7 +317,7 @@ async def _on_server(
         (previous.result is not None and previous.result.state == "failed")
         or any(row.found_damaged_since(previous.backup_time) for row in rows)  # they share chunks
     )
-    snapshot = Snapshot(server=kind.server, name=Name(type.prefix, vmid, int(time.time())))
+    snapshot = Snapshot(server=kind.server, name=Name(type.prefix, vmid, at or int(time.time())))
     folder = Path(kind.server.folder)
     with contextlib.suppress(OSError):  # the worker reports it
         await asyncio.to_thread(folder.mkdir, 0o700, True, True)

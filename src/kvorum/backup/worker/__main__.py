@@ -15,12 +15,14 @@ from functools import partial
 
 import msgspec
 
+from kvorum.backup.errors import DamagedArchive
 from kvorum.backup.pieces import data_bytes
 from kvorum.backup.restic import reading
 from kvorum.backup.worker import archives, packing, pieced, serving
 from kvorum.backup.worker.jobs import (
     Archive,
     Content,
+    CopyFile,
     Extract,
     Failed,
     Inspect,
@@ -48,7 +50,7 @@ def main() -> int:
         _send_report(Failed(cause=str(error), disk=True, path=error.path, code=error.code))
         return 1
     except KvorumError as error:
-        _send_report(Failed(cause=str(error)))
+        _send_report(Failed(cause=str(error), is_damaged=isinstance(error, DamagedArchive)))
         return 1
     return 0
 
@@ -72,6 +74,10 @@ def _run_job(job: Job) -> Report:
             from kvorum.backup.worker.tar_packing import pack
 
             return pack(job, _send_report)
+        case CopyFile():
+            from kvorum.backup.worker.copying import copy
+
+            return copy(job, _send_report)
         case Pack():
             return packing.pack(job, _send_report)
         case Save():

@@ -10,7 +10,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.worker.jobs import (
     Archive,
     Content,
@@ -102,9 +102,9 @@ async def _send_job(process: Process, job: Job, result_type: type[R], on_report:
     while line := await process.stdout.readline():
         report = cast(Report, msgspec.json.decode(line, type=Report))
         if isinstance(report, Failed):
-            raise (
-                NbdError(report.cause, report.path, report.code) if report.disk else BackupError(report.cause)
-            )
+            if report.disk:
+                raise NbdError(report.cause, report.path, report.code)
+            raise (DamagedSource if report.is_damaged else BackupError)(report.cause)
         if isinstance(report, Progress | Notice):
             on_report(report)
         if isinstance(report, result_type):

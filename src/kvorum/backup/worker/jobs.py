@@ -107,12 +107,23 @@ class PackFiles(Pack, frozen=True, kw_only=True, tag="pack-files"):
     expected_bytes: int
 
 
+class CopyFile(Pack, frozen=True, kw_only=True, tag="copy"):
+    """Like ``Pack``, for a copy of another archive. It has no ``disks`` and no ``configs``."""
+
+    original: str
+    size_bytes: int
+    source: ServedFile | None = None
+    """The original's file, if it is on another node. ``original`` is then only its name in messages."""
+
+
 class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     """The job of writing a backup's data to a restic snapshot, and reading it back to check it."""
 
     repository: Repository
     volume: str
     tags: list[str]
+    time: int = 0
+    """The snapshot's time in Unix seconds, if that is not now."""
     base: str = ""
     """The restic snapshot id of the guest's previous backup.
 
@@ -134,7 +145,7 @@ class Send(_Writing, frozen=True, kw_only=True, tag="send"):
     """The key's file, encrypted with the storage's master key. It is stored in the backup."""
 
 
-Writing = Pack | PackFiles | Save | Send
+Writing = Pack | PackFiles | CopyFile | Save | Send
 Job = Inspect | Extract | Serve | Writing
 
 
@@ -205,6 +216,7 @@ class Failed(msgspec.Struct, frozen=True, kw_only=True, tag="failed"):
     """The job failed."""
 
     cause: str
+    is_damaged: bool = False
     disk: bool = False
     """Whether the error concerns a disk, and not the archive."""
     path: str = ""

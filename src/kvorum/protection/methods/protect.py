@@ -29,7 +29,7 @@ from kvorum.interface import (
 )
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmidList
-from kvorum.protection.setup import steps, task
+from kvorum.protection.setup import task
 from kvorum.protection.setup.model import (
     BACKUP_SCHEDULE,
     REPLICA_SCHEDULE,
@@ -40,10 +40,11 @@ from kvorum.protection.setup.model import (
     Step,
 )
 from kvorum.protection.setup.planning import NODE_PATH, plan_for
-from kvorum.protection.setup.steps import Report, Steps, Taken
+from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.protection.setup.survey import Survey, survey
 from kvorum.storage import Storages, prune
 from kvorum.tasks import TaskRunner
+from kvorum.tasks.remote import Report, report
 
 MAX_GUESTS = 500
 _PATH = "/kvorum/cluster/protect"
@@ -157,7 +158,7 @@ async def take_step(ctx: Context, p: StepParameters) -> Taken:
 @method("GET", f"{NODE_PATH}/task", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def step_report(ctx: Context, p: StepTask) -> Report:
     """Get the result of a step's task, or its progress if it still runs after a second."""
-    return await steps.report(ctx.service(TaskRunner), p.upid)
+    return await report(ctx.service(TaskRunner), p.upid)
 
 
 @method("DELETE", f"{NODE_PATH}/task", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -12,8 +12,6 @@ from urllib.parse import quote
 import msgspec
 
 from kvorum.backup.jobs import backup_jobs
-from kvorum.core.error_codes import Cause
-from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_file
@@ -25,8 +23,7 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender
 from kvorum.storage import Storages
 from kvorum.tasks import TaskRunner, scheduler
-
-REPORT_S = 1.0
+from kvorum.tasks.remote import REPORT_S
 
 
 class Taken(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,16 +31,6 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 
     upid: str = ""
     """The task that the step has started, if it copies disks."""
-    warnings: list[str] = []
-
-
-class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """How far a step's task is. Nodes exchange it, so fields may only be added."""
-
-    has_ended: bool
-    progress: float = 0.0
-    error: str = ""
-    cause: Cause | None = None
     warnings: list[str] = []
 
 
@@ -132,21 +119,3 @@ def _replicate(ctx: Context, vmid: int, job: str) -> Taken:
             await runner.run(job, log.line, announced=True)
 
     return Taken(upid=ctx.service(TaskRunner).start(Work("replicate", job, run), ctx.identity.name))
-
-
-async def report(tasks: TaskRunner, upid: str) -> Report:
-    """Returns a task's result, or its progress if it still runs after ``REPORT_S``."""
-    try:
-        record = await tasks.wait(upid, REPORT_S)
-    except DeadlineExceeded:
-        return Report(has_ended=False, progress=tasks.find(upid).progress or 0.0)
-    try:
-        lines = await tasks.lines(upid)
-    except KvorumError:
-        lines = []
-    if record.succeeded:
-        warnings = [line.removeprefix("WARN: ") for line in lines if line.startswith("WARN: ")]
-        return Report(has_ended=True, progress=1.0, warnings=warnings)
-    # A backup's status is only "job errors".
-    reasons = [line.removeprefix("ERROR: ") for line in lines if line.startswith("ERROR: ")]
-    return Report(has_ended=True, error=reasons[-1] if reasons else record.status, cause=record.cause)

@@ -21,8 +21,8 @@ from kvorum.ha.status.reports import CRM, LRM
 from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of
 from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old
-from kvorum.protection.setup.steps import Report, Taken
-from kvorum.tasks.remote import MAX_FAILURES, RETRY_DELAY_S
+from kvorum.protection.setup.steps import Taken
+from kvorum.tasks.remote import MAX_FAILURES, RETRY_DELAY_S, Report
 
 TYPE = "protect"
 STEP_S = 100.0

@@ -100,9 +100,10 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
         )
     _notes_path(path).unlink(missing_ok=True)
     _verification_path(path).unlink(missing_ok=True)
-    if ".vma" in path.name:
+    origin_path(path).unlink(missing_ok=True)
+    if format := next((each for each in (".vma", ".tar") if each in path.name), ""):
         identity_path(path).unlink(missing_ok=True)
-        path.with_name(f"{path.name.partition('.vma')[0]}.log").unlink(missing_ok=True)
+        path.with_name(f"{path.name.partition(format)[0]}.log").unlink(missing_ok=True)
 
 
 def remove_failure_logs(folder: Path, prefix: str, failure: str, keep: int) -> None:
@@ -133,6 +134,20 @@ def identity_path(path: Path) -> Path:
     Its name ends with ``.notes``, because Kvorum 0.2 would list a file with a new suffix as a backup.
     """
     return path.with_name(f"{path.name.partition('.vma')[0]}.identity.notes")
+
+
+def origin_path(path: Path) -> Path:
+    """Returns the file that marks a backup as the second copy of another one. Its ending hides it too."""
+    return path.with_name(f"{path.name}.origin.notes")
+
+
+def origins(paths: dict[str, Path]) -> dict[str, str]:
+    """Returns the marks of those backups that have one, with the keys of ``paths``."""
+    found = {}
+    for key, path in paths.items():
+        with contextlib.suppress(OSError):
+            found[key] = _start_of(origin_path(path))
+    return found
 
 
 def _verification_path(path: Path) -> Path:

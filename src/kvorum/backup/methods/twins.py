@@ -1,0 +1,93 @@
+"""The methods with which a node keeps the second copies of its backups on another node."""
+
+from __future__ import annotations
+
+import msgspec
+from pydantic import Field
+
+from kvorum.backup.errors import DamagedArchive, DamagedSource
+from kvorum.backup.twins.copier import PATH, TASK
+from kvorum.backup.twins.writer import Order, Writer
+from kvorum.core.errors import ParameterError
+from kvorum.core.ids import VolumeId
+from kvorum.interface import (
+    Context,
+    NodeName,
+    NodeOnly,
+    Parameters,
+    StorageName,
+    TaskLog,
+    Vmid,
+    Where,
+    Work,
+    method,
+)
+from kvorum.storage import Storages, Volume, prune
+from kvorum.tasks import TaskRunner
+from kvorum.tasks.remote import Report, report
+
+
+class CopiesQuestion(Parameters):
+    node: NodeName
+    storage: StorageName
+    vmid: Vmid
+    first: StorageName = Field(description="The storage to which the job writes first.")
+
+
+class CopyOrder(Parameters):
+    node: NodeName
+    order: str = Field(max_length=512 << 10, description="The backup and its export, as JSON.")
+
+
+class ExpiredCopy(Parameters):
+    node: NodeName
+    volume: str = Field(description="The volume id of the backup.")
+
+
+class CopyTask(Parameters):
+    node: NodeName
+    upid: str = Field(description="The id of the task that writes a copy.")
+
+
+@method("GET", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def list_copies(ctx: Context, p: CopiesQuestion) -> list[Volume]:
+    """List the backups of a guest on a storage to which a job's retention applies."""
+    return await ctx.service(Writer).listed(p.storage, p.vmid, p.first)
+
+
+@method("POST", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def take_copy(ctx: Context, p: CopyOrder) -> str:
+    """Start a task that copies a backup from another node, and return the task's id."""
+    try:
+        order = msgspec.json.decode(p.order, type=Order)
+    except msgspec.MsgspecError as error:
+        raise ParameterError({"order": f"node '{p.node}' can't read it: {error}"}) from None
+
+    async def run(log: TaskLog) -> None:
+        log.line(f"receiving a copy of '{order.original.volid}'")
+        try:
+            await ctx.service(Writer).write(order, log)
+        except DamagedSource as error:
+            raise DamagedArchive(str(error)) from None
+
+    return ctx.service(TaskRunner).start(Work(TASK, str(order.subject[1]), run), "root@pam")
+
+
+@method("DELETE", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def prune_copy(ctx: Context, p: ExpiredCopy) -> None:
+    """Remove a backup that a job's retention no longer keeps."""
+    if prune.parse_backup_name(p.volume) is None:
+        raise ParameterError({"volume": f"'{p.volume}' is not a backup; write STORAGE:backup/FILE"})
+    await ctx.service(Storages).volumes.remove(VolumeId.parse(p.volume))
+
+
+@method("GET", f"{PATH}/task", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def copy_report(ctx: Context, p: CopyTask) -> Report:
+    """Get the result of a copy, or its progress if it still runs after a second."""
+    return await report(ctx.service(TaskRunner), p.upid)
+
+
+@method("DELETE", f"{PATH}/task", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def stop_copy(ctx: Context, p: CopyTask) -> None:
+    """Stop a copy, and wait until it has cleaned up."""
+    await ctx.service(TaskRunner).stop(p.upid, "the node that sends the backup")

@@ -1,0 +1,10 @@
+"""Keeps each backup in a second place: on another node, or on another storage.
+
+    await twins.owe(vmid, volume, options, log)   # the node notes its debt
+    await write_backup(volume)
+    await twins.copy_now([volume], log)
+    twins.release([volume])                       # the node catches up on what has failed
+
+A backup and its copy are *twins*. Both are ordinary backups, with the same guest and time in their names.
+Only a debt causes a copy, and the copy ends the debt. So nothing brings back a twin that was deleted.
+"""

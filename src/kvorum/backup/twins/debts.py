@@ -1,0 +1,309 @@
+"""Remembers which backups of this node lack their second copy, and makes these copies.
+
+A debt is a file on the node that has made the backup. So it outlasts a power cut, and does not depend on
+where the guest is. It waits without a timer for a place that is off. Only a failed attempt sets one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import time
+from collections.abc import AsyncIterator, Collection, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import msgspec
+
+from kvorum.backup.errors import BackupError, DamagedSource
+from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.twins.copier import TASK, Copier
+from kvorum.backup.twins.places import Place, has_files, ready_nodes, second_place
+from kvorum.backup.twins.writer import Impossible
+from kvorum.backup.vzdump.options import BackupOptions, Second
+from kvorum.core import clock, durable, intents
+from kvorum.core.error_codes import CodedWarning
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import Intent
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.core.reconciler import Reconciler, Signal, running
+from kvorum.core.sections import Section
+from kvorum.core.task_lines import detail, step
+from kvorum.interface import TaskLog, Work
+from kvorum.storage import Storages, Volume, identities, statistics
+from kvorum.storage.model import Verification
+from kvorum.storage.roles.backups import Backups, reclaim
+from kvorum.store import Store
+from kvorum.tasks import TaskRunner, scheduler
+
+CHECK = "backup-copies"
+RETRY_S = (60.0, 600.0, 3600.0)
+"""The pauses after failed attempts. The last one repeats, and also follows a copy that was stopped."""
+
+
+class Debt(msgspec.Struct, frozen=True, kw_only=True):
+    """A backup that lacks its second copy. **A stored format**, with ``BackupOptions``: only add fields."""
+
+    vmid: int
+    identity: str
+    volume: str
+    options: BackupOptions
+    retention: str
+    """The settings from which ``options.rules`` came. If they have changed, a late copy prunes nothing."""
+
+
+@dataclass(eq=False)
+class _Open:
+    """A debt, and what this daemon has tried."""
+
+    intent: Intent[Debt]
+    debt: Debt
+    is_busy: bool = False
+    is_with_job: bool = False
+    """Whether the run that has made the backup will still copy it."""
+    error: str = ""
+    failures: int = 0
+    due: float = 0.0
+
+
+class Twins:
+    """The second copies that this node owes."""
+
+    def __init__(
+        self, store: Store, storages: Storages, tasks: TaskRunner, copier: Copier, folder: Path
+    ) -> None:
+        self._store, self._storages, self._tasks = store, storages, tasks
+        self._copier, self._folder = copier, folder
+        self._open: dict[str, _Open] = {}
+        self._seen: dict[Second, object] = {}
+        """The circumstances of each second place at the last look."""
+        self._checked: dict[str, float] = {}
+        self.changed = Signal()
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Catch up on the debts while the context is open."""
+        for intent, debt in await asyncio.to_thread(intents.read_all, self._folder, Debt):
+            if isinstance(debt, str):
+                logging.getLogger(__name__).error("%s", debt)
+            else:
+                self._open.setdefault(debt.volume, _Open(intent, debt))
+        store = self._store
+        events = [
+            self.changed.watch, self._storages.volumes.backups_changed.watch, store.watch_membership,
+            store.on_files(scheduler.FILE, "storage.cfg"),
+            *map(store.on_published, (statistics.KEY, NODE_RECORD_KEY)),
+        ]  # fmt: skip
+        async with running(Reconciler("second copies", self._catch_up, on=events, pause_s=0.5)):
+            yield
+
+    # During a job
+
+    async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None:
+        """Note the debt for a backup that is about to be written. It waits until ``release``."""
+        jobs, path = backup_jobs(self._store), self._folder / f"{secrets.token_hex(8)}{intents.SUFFIX}"
+        if options.job_id not in jobs or not Second.of(jobs[options.job_id].options, options.storage):
+            options = replace(options, job_id="")
+        debt = Debt(
+            vmid=vmid, identity=identities.token_of(self._store, vmid), volume=volume, options=options,
+            retention=self._retention(options, jobs),
+        )  # fmt: skip
+        owed = self._open[volume] = _Open(Intent(path, Debt), debt, is_with_job=True)
+        try:
+            await durable.in_thread(owed.intent.write, debt)
+        except OSError as error:
+            log.warn(f"can't write '{path}', so a restart would cancel the second copy: {error.strerror}")
+
+    async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None:
+        """Apply a job's retention to a guest's backups in both places. Raises ``KvorumError``."""
+        await self._copier.prune(vmid, identities.token_of(self._store, vmid), options, self._in_use(), log)
+
+    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> None:
+        """Copy the new backups of a run, and what their guests owe from earlier runs. Failures only warn."""
+        new = [self._open[volume] for volume in volumes if volume in self._open]
+        guests = {(each.debt.vmid, each.debt.options.second) for each in new}
+        earlier = [each for each in self._idle() if (each.debt.vmid, each.debt.options.second) in guests]
+        await self._pay([*earlier, *new], log)
+
+    def release(self, volumes: Collection[str]) -> None:
+        """Leave the remaining debts of a run that has ended to the background."""
+        for volume in self._open.keys() & volumes:
+            self._open[volume].is_with_job = False
+        self._checked = {}
+        self.changed.notify()
+
+    # Later
+
+    async def problems(self) -> list[Problem]:
+        """Returns one entry for each second place to which copies fail. One that is off has its own entry."""
+        failed = (each for each in self._open.values() if each.error)
+        node, reasons = self._store.node, {each.debt.options.second: each.error for each in failed}
+        return [
+            Problem(
+                code="backup-copy-failed", severity=Severity.WARNING, object=Object.cluster(),
+                message=f"Backups of node {node} lack their second copy: {reason}.",
+                remedy="Mend the cause, or change the job. The node then catches up by itself.",
+                values={"node": node, "reason": reason},
+            )
+            for reason in reasons.values()
+        ]  # fmt: skip
+
+    async def _catch_up(self) -> float | None:
+        if not self._open or not self._store.membership.quorate:  # without quorum, the jobs may be outdated
+            return None
+        await self._follow_jobs()
+        await self._drop_removed()
+        seconds = {each.debt.options.second for each in self._open.values()}
+        before, self._seen = self._seen, {each: self._circumstances(each) for each in seconds if each}
+        possible = []
+        for each in self._idle():
+            if (second := each.debt.options.second) is None or not self._seen[second]:
+                each.error = ""
+                continue
+            if before.get(second, self._seen[second]) != self._seen[second]:
+                each.due = 0.0
+            possible.append(each)
+        if not (due := [each for each in possible if each.due <= clock.now()]):
+            return min((each.due - clock.now() for each in possible), default=None)
+        for each in due:  # stays if the task is stopped
+            each.due = clock.now() + RETRY_S[-1]
+        await self._tasks.wait(self._tasks.start(Work(TASK, "", lambda log: self._pay(due, log)), "root@pam"))
+        return 0.0
+
+    def _circumstances(self, second: Second) -> object:
+        """Returns ``None`` while a place is off, and otherwise a value whose change justifies an attempt."""
+        try:
+            place = second_place(self._store, self._storages, second)
+        except KvorumError as error:
+            return str(error)
+        records = statistics.read_records(self._store, place.node).get(place.node, ())
+        answers = any(each.storage == place.storage and each.available for each in records)
+        entry = self._storages.config().get(place.storage)
+        return (place, entry.options) if answers and place.node in ready_nodes(self._store) else None
+
+    async def _follow_jobs(self) -> None:
+        """A job's debts go to its present second place, and end if it has none."""
+        jobs = backup_jobs(self._store)
+        for each in (each for each in self._idle() if each.debt.options.job_id):
+            options, job = each.debt.options, jobs.get(each.debt.options.job_id)
+            if job is None or (second := Second.of(job.options, options.storage)) is None:
+                await self._drop(each)
+            elif second != options.second:
+                each.debt = msgspec.structs.replace(each.debt, options=replace(options, second=second))
+                each.due, each.error, each.failures = 0.0, "", 0
+
+    async def _drop_removed(self) -> None:
+        """End the debts of backups that were deleted, pruned or never completed."""
+        idle, known = self._idle(), {entry.id for entry in self._storages.config().entries}
+        for storage in {each.debt.options.storage for each in idle}:
+            changed = self._storages.volumes.backup_changes.get(storage, 0.0)
+            if storage in known and self._checked.get(storage) == changed:
+                continue
+            self._checked[storage] = changed
+            with contextlib.suppress(KvorumError):
+                present = await self._backups(storage, None) if storage in known else {}
+                for each in idle:
+                    if each.debt.options.storage == storage and each.debt.volume not in present:
+                        await self._drop(each)
+
+    # Copying
+
+    async def _pay(self, debts: Collection[_Open], log: TaskLog) -> None:
+        """Try each debt. A place that is off or fails gets one sentence, however many backups wait."""
+        groups: dict[Second, list[_Open]] = {}
+        for each in sorted(debts, key=lambda each: each.debt.volume):
+            if each.debt.options.second is not None:
+                groups.setdefault(each.debt.options.second, []).append(each)
+        for second, group in groups.items():
+            try:
+                await self._pay_to(second_place(self._store, self._storages, second), group, log)
+            except KvorumError as error:
+                self._fail([each for each in group if not each.error], error)
+                text = f"the second copy is missing, and will be tried again: {error}"
+                log.warn(CodedWarning(text, error.cause) if error.cause else text)
+            except asyncio.CancelledError:
+                for each in group:
+                    each.due = clock.now() + RETRY_S[-1]
+                raise
+
+    async def _pay_to(self, place: Place, debts: list[_Open], log: TaskLog) -> None:
+        """Raises the first error. After a failure, it goes on with the next guest, which may be smaller."""
+        entry, errors = self._storages.config().get(place.storage), dict[int, KvorumError]()
+        # The newest backup matters most, but a backup server takes none that is older than its last one.
+        for each in reversed(debts) if has_files(entry) else debts:
+            if place.node not in ready_nodes(self._store):
+                break
+            try:
+                if each.debt.vmid not in errors and not each.is_busy and each.debt.volume in self._open:
+                    await self._copy(each, place, log)
+            except (KvorumError, OSError) as error:
+                errors[each.debt.vmid] = error if isinstance(error, KvorumError) else BackupError(str(error))
+            if each.debt.vmid in errors:
+                self._fail([each], errors[each.debt.vmid])
+        if place.node not in ready_nodes(self._store):
+            state = "has been updated" if self._store.membership.is_online(place.node) else "is back"
+            log.line(f"the second copy follows when {place.node} {state}")
+            for each in debts:
+                each.due, each.error = 0.0, ""
+            return
+        if place.node == self._store.node:
+            with contextlib.suppress(KvorumError):  # the next run frees the space
+                await reclaim(self._storages.open(entry), log.line)
+        if errors:
+            raise next(iter(errors.values()))
+
+    async def _copy(self, owed: _Open, place: Place, log: TaskLog) -> None:
+        debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
+        try:
+            if listed := (await self._backups(volume.storage, debt.vmid)).get(debt.volume):
+                log.line(step(f"copying '{volume}' to {place}", f"copying the backup to {place}"))
+                await self._copier.copy(
+                    await self._storages.of(volume).details(listed), debt.options, place, log
+                )
+                log.line(detail("the second copy is complete and checked"))
+        except DamagedSource as error:
+            log.warn(f"no second copy: {error}; back the guest up again")
+            result = Verification(state="failed", time=int(time.time()), text=str(error))
+            await Backups.of(self._storages.of(volume)).save_verification(volume, result)
+            self._storages.volumes.note_changed_backups(volume.storage)
+            listed = None
+        except Impossible as error:
+            log.warn(f"'{volume}' gets no second copy: {error}")
+            listed = None
+        finally:
+            owed.is_busy = False
+        await self._drop(owed)
+        if listed and debt.retention == self._retention(debt.options, backup_jobs(self._store)):
+            with contextlib.suppress(KvorumError):  # the next run prunes
+                await self._copier.prune(debt.vmid, debt.identity, debt.options, self._in_use(), log)
+
+    async def _backups(self, storage: str, vmid: int | None) -> dict[str, Volume]:
+        await self._storages.get(storage).activate()  # an unmounted storage would seem to be empty
+        return {each.volid: each for each in await self._storages.content(storage, vmid, ("backup",))}
+
+    def _retention(self, options: BackupOptions, jobs: Mapping[str, Section]) -> str:
+        """A run by hand has no job of its own, so a change of any job's rules counts."""
+        sections = [each.options for each in jobs.values() if options.job_id in ("", each.id)]
+        sections += [each.options for each in self._storages.config().entries if each.id == options.storage]
+        return ";".join(each.get(key, "") for each in sections for key in ("prune-backups", "remove"))
+
+    def _idle(self) -> list[_Open]:
+        return [each for each in self._open.values() if not (each.is_busy or each.is_with_job)]
+
+    def _in_use(self) -> set[str]:
+        return {volume for volume, each in self._open.items() if each.is_busy}
+
+    def _fail(self, debts: Collection[_Open], error: KvorumError) -> None:
+        for each in debts:
+            each.due = clock.now() + RETRY_S[min(each.failures, len(RETRY_S) - 1)]
+            each.error, each.failures = str(error), each.failures + 1
+        self.changed.notify()
+
+    async def _drop(self, owed: _Open) -> None:
+        self._open.pop(owed.debt.volume, None)
+        self.changed.notify()
+        await durable.in_thread(owed.intent.remove)

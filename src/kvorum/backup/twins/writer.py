@@ -1,0 +1,252 @@
+"""Writes a backup's second copy to a storage of this node. It never replaces a backup.
+
+A file is copied byte for byte. From or to any other storage, the first backup is served as disks, and these
+are backed up like a guest's.
+
+Each copy is marked with its first storage. So a job's retention can tell its copies from other backups.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import tempfile
+import zlib
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from kvorum.backup.errors import BackupError, DamagedSource
+from kvorum.backup.restore.containers import CACHED_PIECES
+from kvorum.backup.twins.places import against_containers
+from kvorum.backup.vzdump.guest import guarded, lower_priority, tar_job
+from kvorum.backup.vzdump.hold import remove_partial
+from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.vzdump.targets import File, Target, backup_storage, target_of_copy
+from kvorum.backup.worker import client
+from kvorum.backup.worker.jobs import (
+    Archive,
+    CopyFile,
+    Disk,
+    Extract,
+    Notice,
+    Pack,
+    Packed,
+    Progress,
+    Save,
+    Serve,
+    Writing,
+)
+from kvorum.container.inside import backups
+from kvorum.container.volumes.views import Export, Views
+from kvorum.core import durable
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import IntentLog
+from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.recovery import Pending
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.interface import TaskLog
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.qemu.transport.file import EXPORT, ServedFile
+from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.qemu.transport.serving import Endpoint
+from kvorum.storage import StorageKind, Volume, prune
+from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.kinds.directory import attributes
+from kvorum.storage.kinds.pbs.storage import PbsStorage
+from kvorum.storage.kinds.restic.storage import ResticStorage
+from kvorum.storage.space import Need
+
+
+class Impossible(BackupError):
+    """A backup can't be copied to this place, and another attempt would not help."""
+
+
+class Order(msgspec.Struct, frozen=True, kw_only=True):
+    """Asks for one copy. Nodes exchange it, so fields may only be added."""
+
+    original: Volume
+    options: BackupOptions
+    """Their ``storage`` gets the copy."""
+    endpoint: Endpoint | None = None
+    """The export of the original's file, if that is on another node."""
+
+    @property
+    def volume(self) -> VolumeId:
+        """The original's id."""
+        return VolumeId.parse(self.original.volid)
+
+    @property
+    def subject(self) -> tuple[GuestType, int, int]:
+        """The guest's type and id, and the backup's time in Unix seconds."""
+        if (parsed := prune.parse_backup_name(self.original.volid)) is None:
+            raise Impossible(f"'{self.original.volid}' is not the name of a backup")
+        type = GuestType.VM if parsed[0] == GuestType.VM.api else GuestType.CONTAINER
+        return type, parsed[1], int(parsed[2].timestamp())
+
+
+class Partial(msgspec.Struct, frozen=True, kw_only=True):
+    """A file that is being written."""
+
+    storage: str
+    file: str
+
+
+class Writer:
+    """Writes and lists the second copies on this node's storages."""
+
+    def __init__(self, manager: GuestManager, views: Views, records: Path, sockets: Path) -> None:
+        self._manager, self._storages, self._views, self._sockets = manager, manager.storages, views, sockets
+        self._locks = KeyedLocks[int]()
+        self._intents = IntentLog(records, Partial)
+        self.finisher = self._intents.finisher(
+            "copies of backups", self._remove, lambda each: Pending(f"'{each.file}' is an incomplete copy")
+        )
+
+    async def listed(self, storage: str, vmid: int, first: str) -> list[Volume]:
+        """Returns a guest's backups on a storage. Unless that is ``first``, only the copies from there."""
+        volumes = await self._storages.content(storage, vmid, ("backup",))
+        return volumes if storage == first else await _marked(self._storages.get(storage), volumes, first)
+
+    async def write(self, order: Order, log: TaskLog) -> None:
+        """Make a copy and check it, unless an earlier attempt has completed it.
+
+        Raises ``DamagedSource``, ``Impossible``, and any other ``KvorumError``.
+        """
+        kind, (type, vmid, at) = backup_storage(self._storages, order.options.storage), order.subject
+        async with self._locks[vmid]:  # the attempt of a node that has lost its power may still run
+            if not await self._is_missing(kind, order):
+                return
+            await self._intents.finish(self._remove)
+            target = await target_of_copy(self._storages, type, vmid, at, order.options)
+            point = _mark(order.volume.storage) + secrets.token_hex(4)
+            with self._intents.operation() as intent:
+                record = Partial(storage=kind.id, file=target.unfinished)
+                await durable.in_thread(intent.write, record)
+                try:
+                    packed = await self._fill(order, target, point, log)
+                except KvorumError as error:
+                    await target.failed(point, error, log)
+                    raise
+                finally:
+                    await asyncio.shield(self._intents.finish_one(intent, record, self._remove))
+            await target.complete(
+                point, packed, order.original.notes or "", order.original.identity or "", log
+            )
+        self._storages.volumes.note_changed_backups(kind.id)
+
+    async def _remove(self, record: Partial) -> None:
+        await remove_partial(self._storages, record.storage, record.file)
+
+    async def _is_missing(self, kind: StorageKind, order: Order) -> bool:
+        (type, vmid, at), first = order.subject, order.volume.storage
+        if type is GuestType.CONTAINER and (
+            reason := against_containers(self._storages.config().get(first), kind.entry)
+        ):
+            raise Impossible(reason)
+        await (kind.catalog(create=True) if isinstance(kind, ResticStorage) else kind.activate())
+        volumes = await self._storages.content(kind.id, vmid, ("backup",))
+        moment = prune.parse_backup_name(order.original.volid)
+        if same := [each for each in volumes if prune.parse_backup_name(each.volid) == moment]:
+            if await _marked(kind, same, first):
+                return False
+            raise Impossible(f"'{same[0].volid}' exists there already; choose a place with other files")
+        if isinstance(kind, PbsStorage) and any(
+            name.time > at for name in await kind.rows(vmid, type.prefix)
+        ):
+            raise Impossible(f"storage '{kind.id}' has a newer backup of the guest, and takes no older one")
+        return True
+
+    async def _fill(self, order: Order, target: Target, point: str, log: TaskLog) -> Packed:
+        if order.endpoint is not None:
+            async with connect_nbd(order.endpoint, self._sockets, point[4:], [EXPORT], read_only=True) as at:
+                served = ServedFile(socket=str(at), size_bytes=order.original.size)
+                return await self._run(_copy_job(order, target, order.original.volid, served), order, log)
+        source = self._storages.of(order.volume)
+        if isinstance(source, BackupStorage):
+            work = self._convert(await source.snapshot_of(order.volume), order, target, point, log)
+        elif isinstance(target, File):
+            work = self._run(_copy_job(order, target, str(source.file(order.volume)), None), order, log)
+        else:
+            work = self._convert(str(source.file(order.volume)), order, target, point, log)
+        return await source.run_with_watchdog(work)
+
+    async def _convert(
+        self, archive: Archive, order: Order, target: Target, point: str, log: TaskLog
+    ) -> Packed:
+        (type, vmid, _), identity = order.subject, order.original.identity or ""
+        if isinstance(archive, str):  # a served disk would not tell damage from other errors
+            checked = await client.extract(Extract(archive=archive, disks=[]), _shown(log))
+            if checked.missing:
+                raise DamagedSource(f"'{archive}' is incomplete: its end is missing")
+        content = await client.inspect_backup(archive)
+        async with contextlib.AsyncExitStack() as stack:
+            socket = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-copy-")), "nbd")
+            is_tar = type is GuestType.CONTAINER and isinstance(target, File)
+            serve = Serve(archive=archive, socket=str(socket), cached_pieces=CACHED_PIECES if is_tar else 0)
+            await stack.enter_async_context(client.served(serve))
+            disks = [Disk(device=name, socket=str(socket), export=name) for name in content.devices]
+            job = target.job(point, identity, content.configs, disks)
+            if is_tar and isinstance(target, File):
+                config = ContainerConfig.parse(vmid, content.configs.get(backups.CONFIG, ""), backups.CONFIG)
+                exports = {name.removeprefix("drive-"): Export(socket, name) for name in content.devices}
+                view = await stack.enter_async_context(self._views.mounted(config, exports))
+                job = await tar_job(target, view, config, identity, content.configs, log)
+            return await self._run(job, order, log)
+
+    async def _run(self, job: Writing, order: Order, log: TaskLog) -> Packed:
+        if isinstance(job, Pack):
+            mark = {str(attributes.origin_path(Path(job.archive))): _mark(order.volume.storage)}
+            job = replace(job, sidecars=job.sidecars | mark)
+        elif isinstance(job, Save):
+            job = replace(job, time=order.subject[2])
+        need = Need(order.options.storage, job.size_bytes if isinstance(job, CopyFile) else 0)
+        return await guarded(
+            self._storages, need,
+            lambda: client.pack(job, _shown(log), lambda pid: lower_priority(self._manager, pid)),
+        )  # fmt: skip
+
+
+def _copy_job(order: Order, target: Target, original: str, source: ServedFile | None) -> CopyFile:
+    if not isinstance(target, File):
+        raise Impossible(f"only files go to another node, and storage '{order.options.storage}' has none")
+    common = asdict(target.job("", order.original.identity or "", {}, []))
+    return CopyFile(**common, original=original, source=source, size_bytes=order.original.size)
+
+
+def _shown(log: TaskLog) -> client.OnReport:
+    """Logs no line, because monitoring programs would take its figures for those of the backup."""
+
+    def show(report: Progress | Notice) -> None:
+        if isinstance(report, Progress):
+            log.progress(report.done / (report.total or 1), "copying the backup")
+        elif report.fraction is not None:
+            log.progress(report.fraction, report.text)
+
+    return show
+
+
+def _mark(first: str) -> str:
+    """**A stored format:** the text beside a copied file, or the start of another copy's point in time."""
+    return f"{zlib.crc32(first.encode()):08x}"
+
+
+async def _marked(kind: StorageKind, volumes: Sequence[Volume], first: str) -> list[Volume]:
+    """Returns those backups of one guest that are copies from the storage ``first``."""
+    if not volumes:
+        return []
+    ids = [VolumeId.parse(each.volid) for each in volumes]
+    if isinstance(kind, ResticStorage):
+        marks = {each.name: each.state.key for each in (await kind.catalog()).backups}
+    elif isinstance(kind, PbsStorage):
+        groups = [await kind.rows(volumes[0].vmid or 0, type.prefix) for type in GuestType]
+        marks = {str(name): row.label.point for rows in groups for name, row in rows.items() if row.label}
+    else:
+        marks = await kind.access(attributes.origins, {id.name: kind.file(id) for id in ids})
+    pairs = zip(volumes, ids, strict=True)
+    return [volume for volume, id in pairs if marks.get(id.name, "").startswith(_mark(first))]
