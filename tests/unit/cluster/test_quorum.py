@@ -166,6 +166,15 @@ def test_losses_at_once_are_named() -> None:
     ) in explanation.sentences
 
 
+def test_two_nodes_and_a_qdevice_lose_quorum_with_any_two() -> None:
+    sentences = explain(Shape(nodes(1, 1), Device(1, True))).sentences
+    assert "Quorum is lost if these fail together: any 2 of n1, n2, Qdevice." in sentences
+
+
+def test_no_name_follows_a_list_of_choices() -> None:
+    assert "n4 and any 1 of n1, n2, n3" in " ".join(explain(nodes(1, 1, 1, 2)).sentences)
+
+
 def test_corosyncs_verdict_overrides_the_computed_sum() -> None:
     explanation = explain(nodes(1, 1, 1), quorate=False)
     assert not explanation.quorate

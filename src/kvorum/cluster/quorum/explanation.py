@@ -11,6 +11,7 @@ Does no I/O.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -88,7 +89,7 @@ def explain(
     summary = _summary(shape, is_quorate, may_fail, fatal, missing, return_sets)
     sentences = [summary, *_disagreement(is_quorate, store)]
     if is_quorate and len(shape.nodes) > 1 and max(sizes, default=0) > 1:
-        sentences.append(f"Quorum is lost if these fail together: {_format_sets(loss_sets, 'or')}.")
+        sentences.append(f"Quorum is lost if these fail together: {_format_sets(_merged(loss_sets), 'or')}.")
     if not is_quorate and DEVICE in missing:
         sentences.append("If the QDevice and the missing nodes are off and stay off, run: pvecm adopt")
     sentences += [caution.message for caution in warnings]
@@ -192,6 +193,16 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
     return [f"Corosync has quorum, but nothing can be changed here: {reason}."]
 
 
+def _merged(sets: Sets) -> Sets:
+    """Returns one choice in place of the sets, if these are all combinations of some number of voters."""
+    names = {name: None for voter_set in sets for choice in voter_set for name in choice.names}
+    size, *others = {_size(voter_set) for voter_set in sets}
+    combinations = sum(math.prod(math.comb(len(c.names), c.count) for c in voter_set) for voter_set in sets)
+    if others or combinations != math.comb(len(names), size):
+        return sets
+    return ((Choice(count=size, names=tuple(sorted(names, key=lambda name: name == DEVICE))),),)
+
+
 def _format_sets(sets: Sets, conjunction: str) -> str:
     """Returns the sets of voters as a phrase for a message, such as "a or b" or "any 2 of a, b, c"."""
     parts = [_format_set(voter_set, conjunction) for voter_set in sets[:_MAX_LISTED_SETS]]
@@ -202,7 +213,8 @@ def _format_sets(sets: Sets, conjunction: str) -> str:
 def _format_set(choices: Sequence[Choice], conjunction: str = "or") -> str:
     if len(choices) == 1 and choices[0].count == 1:
         return _join_names(choices[0].names, conjunction)
-    return " and ".join(_format_choice(choice) for choice in choices)
+    # A name after "any 1 of a, b" would read as a part of that list.
+    return " and ".join(map(_format_choice, sorted(choices, key=lambda each: each.count < len(each.names))))
 
 
 def _format_choice(choice: Choice) -> str:
