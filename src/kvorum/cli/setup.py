@@ -54,7 +54,8 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     if not steps:
         state = _proposal(client)
         cluster = f"This server is in the cluster '{state['cluster']}' ({', '.join(state['members'])}). "
-        return f"{_lack(state)}{cluster if state['cluster'] else ''}There is nothing to do."
+        hints = _lack(state) + _invitation(client, state)
+        return f"{hints}{cluster if state['cluster'] else ''}There is nothing to do."
     carry_out(client, steps)
     with suppress(CommandFailure):
         client.call("POST", "/cluster/problems")  # so that the list no longer has what the setup has mended
@@ -64,7 +65,19 @@ def run(answers: str = "", dry_run: str = "0") -> str:
     login = "log in as root" if proposal["has_password"] else "log in as root, after 'passwd root'"
     return (
         f"\nThe server is set up. Open {page} and {login}.\n"
-        f"{_lack(proposal)}'pvenode problems' lists what else needs you."
+        f"{_lack(proposal)}{_invitation(client, proposal)}'pvenode problems' lists what else needs you."
+    )
+
+
+def _invitation(client: Client, proposal: Proposal) -> str:
+    """Returns what the setup of a cluster's second server asks for, if a person reads it."""
+    if len(proposal["members"]) != 1 or not sys.stdout.isatty():
+        return ""
+    (node,) = proposal["members"]
+    certificate: Any = client.call("GET", f"/kvorum/cluster/nodes/{quote(node)}/page-certificate")
+    return (
+        f"To add a server, run 'pvenode setup' there, and join {proposal['address'] or node}. "
+        f"It must show this fingerprint:\n  {certificate['fingerprint']}\n"
     )
 
 
@@ -175,7 +188,7 @@ def _take(client: Client, step: Step) -> bool:
         return True
     before: Any = client.call("GET", _STATE) if step.kind == "name" else None
     answer = client.call("POST", step.path, step.parameters)
-    if isinstance(answer, str) and answer.startswith("UPID:") and follow(client, answer) != OK:
+    if isinstance(answer, str) and answer.startswith("UPID:") and follow(client, answer, done="") != OK:
         return False
     if step.kind == "name":
         _wait_for_restart(client, before["daemon"])

@@ -143,8 +143,10 @@ class Interview:
             fingerprint = self.fingerprint_of(answer)
         except CallRefused as refusal:
             raise SetupError(str(refusal)) from None
-        print(f"The certificate of {answer} has the fingerprint {fingerprint}.")
-        require_yes("Does 'pvenode cert info' show the same on that server (yes/no)? ", self.read)
+        print(f"The certificate of {answer} has this fingerprint:\n  {fingerprint}")
+        require_yes(
+            "Does that server's setup, or its 'pvenode cert info', show the same (yes/no)? ", self.read
+        )
         if not (password := self.read_secret(f"Root's password on {answer}: ")):
             raise SetupError("a join by address needs that password")
         return ClusterAnswers(join=answer, password=password, fingerprint=fingerprint)

@@ -104,7 +104,7 @@ def test_a_failed_step_ends_the_setup(server, tmp_path, capsys) -> None:
 
 def test_ctrl_c_lets_the_bridge_finish_and_begins_nothing_more(server, tmp_path, monkeypatch, capsys) -> None:
     server.answer(f"POST {BRIDGE}", "UPID:")
-    monkeypatch.setattr(setup, "follow", lambda *_: signal.raise_signal(signal.SIGINT) or 0)
+    monkeypatch.setattr(setup, "follow", lambda *_, done: signal.raise_signal(signal.SIGINT) or 0)
     assert from_file(tmp_path, '[cluster]\ncreate = "home"') == 130
     assert "interrupted after step 1 of 2" in capsys.readouterr().err and posts(server) == [BRIDGE]
 
@@ -146,3 +146,22 @@ def test_a_public_address_gets_a_bridge_only_by_a_yes_or_a_file(
     assert posts(server) == [] and "Create the bridge" not in screen and "--net0 virtio" in screen
     assert from_file(tmp_path, 'name = "n1"') == 0 and posts(server) == [BRIDGE]
     assert "WARN: the server has a public address" in capsys.readouterr().err
+
+
+def test_the_first_server_shows_the_fingerprint_that_the_second_will_see(
+    server, monkeypatch, tmp_path
+) -> None:
+    server.answer(STATE, {"daemon": 1, "proposal": propose(replace(FACTS, cluster="home", members=["n1"]))})
+    server.answer("GET /kvorum/cluster/nodes/n1/page-certificate", {"fingerprint": FINGERPRINT})
+    monkeypatch.setattr("sys.stdout", screen := Terminal())
+    assert from_file(tmp_path, "bridge = true") == 0
+    assert f"join 192.0.2.1. It must show this fingerprint:\n  {FINGERPRINT}\n" in screen.getvalue()
+
+
+@pytest.mark.parametrize("files", [["pve-ssl"], ["former-ssl", "pve-ssl"], ["pveproxy-ssl", "former-ssl"]])
+def test_the_certificate_in_use_has_the_first_fingerprint(server, monkeypatch, files: list[str]) -> None:
+    rows = [{"filename": f"{name}.pem", "fingerprint": name} for name in ("pve-root-ca", *reversed(files))]
+    server.answer("GET /nodes/n1/certificates/info", rows)
+    monkeypatch.setattr("sys.stdout", screen := Terminal())
+    assert main("pvenode", ["cert", "info", "--node", "n1"]) == 0
+    assert screen.getvalue().splitlines()[1].strip() == files[0]

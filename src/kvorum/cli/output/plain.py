@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.boxes import cell, table
 
@@ -41,7 +43,14 @@ def without_warnings(value: object, presentation: Presentation) -> str:
 def certificates(value: object, presentation: Presentation) -> str:
     """Lists certificates so that the user can compare fingerprints. Leaves out the PEM text."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
-    return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, presentation) for row in rows)
+    parts = [key_value({k: v for k, v in row.items() if k != "pem"}, presentation) for row in rows]
+    fingerprints = {row.get("filename"): row.get("fingerprint") for row in rows}
+    in_use = next(
+        filter(None, map(fingerprints.get, ("pveproxy-ssl.pem", "former-ssl.pem", "pve-ssl.pem"))), ""
+    )
+    if in_use and sys.stdout.isatty():
+        parts.insert(0, f"Browsers and joining servers see this fingerprint:\n  {in_use}\n")
+    return "\n".join(parts)
 
 
 def acme_plugins(value: object, presentation: Presentation) -> str:
