@@ -13,6 +13,9 @@ options: `qm help migrate` shows those of `qm migrate`. A command's name may be 
 it is unique. Nearly all commands take `--output-format json`.
 A few, such as `pvecm status`, always print text.
 
+In a terminal, a task shows its steps, warnings, a progress bar and its result, and `help` begins with the
+everyday commands. `--verbose` or a pipe gets the whole log, and all commands. Ctrl-C stops the task.
+
 `pvesh get|set|create|delete PATH` calls any [method of the API](../api/README.md), `pvesh ls PATH`
 lists what is below a path, and `pvesh usage PATH --verbose` explains the parameters.
 """

@@ -29,6 +29,7 @@ from kvorum.cluster.keys.page_certificate import OWN
 from kvorum.core import clock, durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
+from kvorum.core.task_lines import result
 from kvorum.interface import TaskLog
 from kvorum.node.certificates import check_pair
 from kvorum.store import Edit, File, Store, edit_files
@@ -103,7 +104,9 @@ class Certificates:
                 await self._note(replace(self.last, error=reason, not_before=not_before))
                 raise
             await self._note(replace(self.last, error=""))
-            log.line("The web page uses the new certificate from now on. The node renews it by itself.")
+            log.line(
+                result("The web page uses the new certificate from now on. The node renews it by itself.")
+            )
 
     async def revoke(self, account: accounts.Account, file: File, log: TaskLog, who: str) -> None:
         """Revoke the node's certificate ``file``, and delete it."""
@@ -111,7 +114,7 @@ class Certificates:
             async with connected(self._store, account.directory, log) as authority:
                 await authority.log_in(account)
                 await authority.call("revoke the certificate", "revoke", file.text)
-            log.line("The CA has revoked the certificate.")
+            log.line(result("The CA has revoked the certificate."))
             await self._replace(file, {}, who)
             log.line("The web page uses a generated certificate again.")
 

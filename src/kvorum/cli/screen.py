@@ -11,16 +11,15 @@ import sys
 from collections import deque
 from typing import TextIO
 
-LAST_DETAILS = 15
-"""How many hidden lines of its last step a failed task shows. They often have a program's reason."""
+LAST_OUTPUT = 15
+"""How many lines of other programs a failed task shows."""
 BAR_COLUMNS = 30
 _END_LINES = ("TASK OK", "TASK ERROR:", "TASK WARNINGS:")
 _ALERTS = {"WARN": "33", "WARNING": "33", "ERROR": "31"}
 """The prefixes of the log's warnings and errors, with their colours (ECMA-48, 8.3.117)."""
 _BOLD = "1"
 _ERASE_LINE = "\r\x1b[K"
-_UPID = r"(?<!task log )(?<!/)UPID:([^:\s]+):(?:[0-9A-F]+:){3}([^:\s]+):([^:\s]*):[^:\s]+:"
-"""A task's id, unless it is part of a command or a path that the user can copy."""
+_UPID = r"UPID:([^:\s]+):(?:[0-9A-F]+:){3}([^:\s]+):([^:\s]*):[^:\s]+:"
 
 
 def has_succeeded(status: str) -> bool:
@@ -35,12 +34,13 @@ def without_upids(text: str) -> str:
     return re.sub(_UPID, lambda found: f"{found[2]} {found[3]}".rstrip() + f" on {found[1]}", text)
 
 
-def bar_line(fraction: float, text: str, columns: int, strokes: str) -> str:
-    """Returns a progress bar that is shorter than ``columns``, because a wrapped line can't be erased."""
-    width = min(BAR_COLUMNS, columns // 3)
-    done = int(fraction * width)
-    label = re.sub(r"[^ -~\xa1-\u024f]", "?", text)  # other characters may take two columns, or none
-    line = f"{strokes[0] * done}{strokes[1] * (width - done)} {int(fraction * 100):2d}% {label}"
+def bar_line(fraction: float | None, text: str, columns: int, strokes: str) -> str:
+    """Returns a text after its bar, if any. It is cut to fit, because a wrapped line can't be erased."""
+    line = re.sub(r"[^ -~\xa1-\u024f]", "?", text.expandtabs())  # others may take two columns, or none
+    if fraction is not None:
+        width = min(BAR_COLUMNS, columns // 3)
+        done = int(fraction * width)
+        line = f"{strokes[0] * done}{strokes[1] * (width - done)} {int(fraction * 100):2d}% {line}"
     return line[: columns - 1].rstrip()
 
 
@@ -96,7 +96,7 @@ class Screen:
         print(text, file=stream, flush=True)
         self._draw(self._progress)
 
-    def _draw(self, progress: tuple[float, str] | None) -> None:
+    def _draw(self, progress: tuple[float | None, str] | None) -> None:
         if progress is None and not self._has_bar:
             return
         bar = ""
@@ -122,24 +122,31 @@ class BriefScreen(Screen):
         self._done = done
         self._result = ""
         """The latest result. It waits for the task's end, so that it stands below the warnings."""
-        self._details = deque[str](maxlen=LAST_DETAILS)
+        self._output = deque[str](maxlen=LAST_OUTPUT)
+        self._step = ""
 
     def line(self, text: str, role: str, shown: str) -> None:
         """See ``Screen``."""
-        if text.startswith(_END_LINES) and not shown:
-            return
         words = without_upids(shown or text)
-        if colour := _ALERTS.get(words.partition(":")[0]):
+        if text.startswith(_END_LINES):
+            if shown:
+                self._print_result()
+                self._done = words
+        elif colour := _ALERTS.get(words.partition(":")[0]):
             self._print(words, self._stream, colour)
-        elif role == "detail":
-            self._details.append(words)
-        else:
-            self._details.clear()
+        elif role == "output":
+            self._output.append(words)
+            if self._is_capable and self._progress is None:
+                self._draw((None, words))  # a sign of life, which the next line replaces
+        elif role == "result":
             self._print_result()
-            if role == "result":
-                self._result, self._done = words, ""
-            else:
-                self._print(words, self._stream)
+            self._result, self._done, self._step = words, "", ""
+        elif role != "detail" and not (shown and words == self._step):  # a step may take several rounds
+            self._print_result()
+            self._step = words
+            if self._progress is not None and not self._progress[1]:
+                self._progress = None  # a bar without a label would seem to belong to the new step
+            self._print(words, self._stream)
 
     def leaving(self, upid: str) -> None:
         """See ``Screen``."""
@@ -151,11 +158,13 @@ class BriefScreen(Screen):
         """See ``Screen``."""
         super().close()
         if has_succeeded(status):
-            self._result = self._result or self._done
+            count = status.partition(": ")[2]
+            warnings = f", with {count} warning{'s' * (count != '1')}" if count and self._done else ""
+            self._result = self._result or self._done + warnings
             self._print_result(_BOLD)
             return
         self._print_result()
-        for text in () if status.startswith("interrupted") else self._details:
+        for text in () if status.startswith("interrupted") else self._output:
             self._print(text, self._stream)
         self._print(without_upids(status), sys.stderr, _ALERTS["ERROR"])
 

@@ -1,7 +1,7 @@
 """Marks what a terminal shows of a task's log.
 
     log.line("copying the disks")                 # a step or a note: shown as it is
-    log.line(detail(f"sent {size} MiB"))          # shown only with --verbose, or if the task fails next
+    log.line(detail(f"sent {size} MiB"))          # shown only with --verbose
     log.line(step(f"Starting Backup of VM {vmid} (qemu)", shown=f"backing up VM {vmid}"))
     log.line(result(f"VM {vmid} is restored"))    # shown last; see also ``Work.result``
 
@@ -11,9 +11,11 @@ lost if a node is older, or has restarted and forgotten the marks.
 
 from __future__ import annotations
 
+import re
 from typing import Literal, NamedTuple, TypeAlias
 
-Role: TypeAlias = Literal["step", "detail", "result"]
+Role: TypeAlias = Literal["step", "detail", "output", "result"]
+_COMPLAINT = r"(?i)(\S+: )?(w|e|err|warning|error):"
 
 
 class Mark(NamedTuple):
@@ -47,6 +49,11 @@ def step(text: str, shown: str) -> str:
 def detail(text: str) -> str:
     """Marks a line that the user does not need while all goes well."""
     return marked(text, Mark("detail"))
+
+
+def output(text: str) -> str:
+    """Marks a line of another program. It stays on the screen only if it complains, or if the task fails."""
+    return text if re.match(_COMPLAINT, text) else marked(text, Mark("output"))
 
 
 def result(text: str, shown: str = "") -> str:

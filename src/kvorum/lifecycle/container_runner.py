@@ -27,6 +27,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.lxc_commands import LXC_FOLDER
 from kvorum.core.recovery import Log
 from kvorum.core.small_files import text_in
+from kvorum.core.task_lines import result
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
@@ -182,7 +183,8 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         if paused:
             await guest.pause()
         self._manager.notify_change()
-        log_line(f"CT {guest.vmid} started" + (f" (pid {guest.pid})" if guest.pid else ", and has ended"))
+        started = f"CT {guest.vmid} started" + ("" if guest.pid else ", and has ended")
+        log_line(result(started + (f" (pid {guest.pid})" if guest.pid else ""), shown=started))
 
     async def shut_down(self, guest: RunningContainer, timeout_s: float) -> bool:
         return await guest.shut_down(timeout_s)

@@ -24,6 +24,13 @@ SHUTDOWN = "Shut a running guest down first, and stop it after a minute. This ne
 """The description of the parameter ``shutdown``."""
 _MANY_GUESTS = (Origin.BULK, Origin.HOST)
 """The origins that skip a guest which is already in the wanted state."""
+_RESULTS = {
+    Kind.STOP: "is stopped",
+    Kind.SHUTDOWN: "is shut down",
+    Kind.RESET: "is reset",
+    Kind.SUSPEND: "is paused",
+    Kind.RESUME: "runs again",
+}
 
 
 def submit(manager: GuestManager, operation: Operation) -> Work:
@@ -45,6 +52,8 @@ def submit(manager: GuestManager, operation: Operation) -> Work:
     if _reason_to_skip(manager, operation):
         return manager.gate.take_over(operation) or work
     work = manager.gate.submit(operation, work, lambda: _check(manager, operation))
+    if kind in _RESULTS:
+        work = replace(work, result=f"{manager.label(vmid)} {_RESULTS[kind]}")
     is_asked_for = operation.origin in (Origin.USER, Origin.BULK)
     return _ending_crash(manager, vmid, work) if kind is Kind.STOP and is_asked_for else work
 

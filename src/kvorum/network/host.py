@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from kvorum.core import clock, durable, netlink, programs
+from kvorum.core import clock, durable, netlink, programs, task_lines
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.small_files import text_in
@@ -190,7 +190,7 @@ class NetworkHost:
             case MoveLease(source, target):
                 await durable.in_thread(self._move_lease, source, target)
             case Stop(iface, stanzas):
-                log.line(f"stopping {iface}")
+                log.line(task_lines.detail(f"stopping {iface}"))
                 with tempfile.NamedTemporaryFile("wb", buffering=0, dir=self._lock_folder()) as stop_file:
                     stop_file.write(stanzas.encode("utf-8", "surrogateescape"))
                     await self._command(
@@ -201,7 +201,7 @@ class NetworkHost:
             case Start():
                 await self._start(step, log)
             case Attach(iface, commands):
-                log.line(f"reconnecting {iface}")
+                log.line(task_lines.detail(f"reconnecting {iface}"))
                 for argv in commands:
                     if (await self._command(argv, log))[0]:
                         log.warn(f"{iface} could not be reconnected; stop and start its guest")
@@ -264,7 +264,7 @@ class NetworkHost:
                 output.seek(0)
                 lines = output.read().decode(errors="replace").splitlines()
                 for line in filter(None, lines):
-                    log.line(line)
+                    log.line(task_lines.output(line))
         return result.status, lines
 
     def _lock_folder(self) -> Path:

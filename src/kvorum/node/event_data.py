@@ -41,7 +41,7 @@ class Notice(TypedDict):
 class Line(TypedDict):
     """A line of a task's log. ``n`` counts from 1.
 
-    ``role`` is step (the default), detail or result. A terminal prints ``shown`` in place of ``t``.
+    ``role`` is step (the default), detail, output or result. A terminal prints ``shown`` for ``t``.
     """
 
     n: int

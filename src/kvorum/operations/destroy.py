@@ -134,4 +134,4 @@ async def destroy_work(ctx: Context, operation: Operation, *, unreferenced: bool
             skiplock=operation.skiplock, who=ctx.identity.name, log=log,
         )  # fmt: skip
 
-    return Work(f"{config.type.tasks}destroy", str(vmid), run)
+    return Work(f"{config.type.tasks}destroy", str(vmid), run, result=f"{config.label} is destroyed")

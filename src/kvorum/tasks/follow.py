@@ -84,7 +84,7 @@ class Follower:
     async def next(self, timeout: float) -> list[LogEvent]:
         """Returns the next events, or an empty list if there are none within ``timeout`` seconds."""
         record, changed = self._state()
-        events = self._read()
+        events = self._read() + self._new_progress(record)
         if not events and changed is not None:
             try:
                 async with asyncio.timeout(timeout):
@@ -93,15 +93,16 @@ class Follower:
             except TimeoutError:
                 return []
             record, changed = self._state()
-            events = self._read()
-        if record.progress is not None and changed is not None:
-            progress = LogProgress(round(record.progress, 4), record.activity)
-            if progress != self._progress:
-                self._progress = progress
-                events.append(progress)
+            events = self._read() + self._new_progress(record)
         if changed is None and not self._has_unread_data():
             events.append(LogEnd(record.status, record.endtime or 0, record.cause))
         return events
+
+    def _new_progress(self, record: TaskRecord) -> list[LogEvent]:
+        if record.progress is None or record.endtime is not None:
+            return []
+        before, self._progress = self._progress, LogProgress(round(record.progress, 4), record.activity)
+        return [self._progress] if self._progress != before else []
 
     def _has_unread_data(self) -> bool:
         try:

@@ -28,6 +28,7 @@ from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
+from kvorum.core import task_lines
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.stored_secrets import require_again
@@ -361,6 +362,6 @@ async def sync(ctx: Context, p: Sync) -> Work:
             await end_sessions(ctx.store, *removed, who=ctx.identity.name)
         for line in lines:
             log.line(line)
-        log.line("dry run: nothing was changed" if p.dry_run else f"{len(lines)} changes")
+        log.line(task_lines.result("dry run: nothing was changed" if p.dry_run else f"{len(lines)} changes"))
 
     return Work("auth-realm-sync", p.realm, work)

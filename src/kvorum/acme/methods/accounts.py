@@ -15,6 +15,7 @@ from kvorum.acme import accounts, request
 from kvorum.acme.accounts import DIRECTORIES, FILE, Account
 from kvorum.acme.authority import connected, new_key
 from kvorum.acme.methods.models import Name
+from kvorum.core import task_lines
 from kvorum.core.connection_errors import excerpt
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.interface import (
@@ -226,7 +227,7 @@ async def register(ctx: Context, p: Registration) -> Work:
             edit.write(path, replace(account, location=location, account=_fitting(details, Details)).text())
 
         await edit_files(ctx.store, save, who=ctx.identity.name)
-        log.line(f"The account's URL is {excerpt(location)}")
+        log.line(task_lines.result(f"The account's URL is {excerpt(location)}"))
 
     check_free(Edit(ctx.store))
     _check_quorum(ctx)
@@ -254,7 +255,7 @@ async def update(ctx: Context, p: Update) -> Work:
                 edit.write(path, replace(account, account=dict(details)).text())
 
         await edit_files(ctx.store, save, who=ctx.identity.name)
-        log.line(f"The account '{p.name}' is {excerpt(details.get('status', 'updated'))}")
+        log.line(task_lines.result(f"The account '{p.name}' is {excerpt(details.get('status', 'updated'))}"))
 
     _check_quorum(ctx)
     return Work("acmeupdate" if p.contact else "acmerefresh", p.name, run)
@@ -286,7 +287,7 @@ async def deactivate(ctx: Context, p: Deactivation) -> Work:
                 raise KvorumError(f"{error}. The account stays; 'force' removes it all the same") from None
             log.warn(str(error))
         await edit_files(ctx.store, remove, who=ctx.identity.name)
-        log.line(f"The account '{p.name}' is removed")
+        log.line(task_lines.result(f"The account '{p.name}' is removed"))
         if nodes := [n for n, each in request.valid_settings(ctx.store).items() if each.account == p.name]:
             log.warn(f"{', '.join(nodes)} can't renew a certificate before it has another account.")
 

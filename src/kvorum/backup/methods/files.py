@@ -11,6 +11,7 @@ from pydantic import Field
 from kvorum.backup.errors import BackupError
 from kvorum.container import inside
 from kvorum.core.errors import ParameterError
+from kvorum.core.task_lines import result
 from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.interface import Command, Context, NodeName, Parameters, RootOnly, TaskLog, Where, Work, method
 from kvorum.operations.container.restore import open_backup
@@ -48,7 +49,7 @@ async def extract_files(ctx: Context, p: ExtractFilesParameters) -> Work:
         except BaseException:
             await asyncio.shield(asyncio.to_thread(_remove_if_empty, files))
             raise
-        log.line(f"extracted '{p.path}' to '{files.joinpath(*parts)}'")
+        log.line(result(f"extracted '{p.path}' to '{files.joinpath(*parts)}'"))
 
     return Work("vzextract", "", run)
 

@@ -14,6 +14,7 @@ from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import step
 from kvorum.guests.gate import Kind
 from kvorum.interface import (
     Command,
@@ -104,6 +105,11 @@ async def start_next_test(ctx: Context, storage: str, vmids: Collection[int], lo
                 ctx, RestoreTestParameters(node=ctx.store.node, volume=backup.volid, storage=None)
             )
             upid = ctx.service(TaskRunner).start(work, ctx.identity.name)
-            log.line(f"INFO: the restore test of '{backup.volid}' runs as the task {upid}")
+            log.line(
+                step(
+                    f"INFO: the restore test of '{backup.volid}' runs as the task {upid}",
+                    shown="the restore test runs in the background; 'pvecm protection' shows its result",
+                )
+            )
     except KvorumError as error:
         log.warn(f"can't test any backup on storage '{storage}': {error}")

@@ -67,7 +67,7 @@ class RestoreWork(Restoring):
             await note_same_macs(ctx, vmid, cards, log)
             await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
 
-        return Work("qmrestore", str(options.vmid), run)
+        return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
 
 
 async def find_archive(ctx: Context, archive: str) -> Archive:

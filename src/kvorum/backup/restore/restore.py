@@ -31,6 +31,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail, step
 from kvorum.guests import firewall, windows_passwords
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
@@ -272,7 +273,7 @@ class Restores:
             volume = await Allocation.of(kind).allocate(
                 prepared.options.vmid, archived.size_bytes, format, on_reserve=operation.record_volume
             )
-            log.line(f"new volume ID is '{volume}'")
+            log.line(step(f"new volume ID is '{volume}'", shown=f"restoring {archived.key} to '{volume}'"))
             new_disks[archived.key] = _disk(archived, volume)
         for key, disk in prepared.plan.cloudinit.items():
             storage = _cloudinit_storage(prepared.options, disk)
@@ -347,7 +348,7 @@ class Restores:
             log.progress(progress.done / (progress.total or 1))
             if (percent := 100 * progress.done // (progress.total or 1)) != last_percent:
                 last_percent, seconds = percent, round(time.monotonic() - started_at)
-                log.line(f"progress {percent}% (read {progress.done} bytes, duration {seconds} sec)")
+                log.line(detail(f"progress {percent}% (read {progress.done} bytes, duration {seconds} sec)"))
 
         archive = prepared.archive
         async with _served(images) as server:
@@ -363,7 +364,7 @@ class Restores:
             ]
             result = await self._read(archive, disks, rate_kib_s * 1024, on_report)
         zero_percent = 100 * result.zero / (result.total or 1)
-        log.line(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)")
+        log.line(detail(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)"))
         for device, size in result.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
 

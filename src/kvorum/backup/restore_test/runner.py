@@ -14,7 +14,7 @@ from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot, containers
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory_shortage
 from kvorum.backup.worker.jobs import Archive
-from kvorum.core import node_memory
+from kvorum.core import node_memory, task_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
@@ -108,7 +108,7 @@ class RestoreTests:
                 log.warn(f"can't save the result: {error}")
         if failed:
             raise BackupError(f"restore test of '{volume}' failed: {text}")
-        log.line(f"restore test passed: {text}")
+        log.line(task_lines.result(f"restore test passed: {text}"))
 
     def _check_memory(self, config: GuestConfig) -> None:
         if reason := memory_shortage(config, self._free_memory()):

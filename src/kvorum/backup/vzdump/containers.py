@@ -8,6 +8,7 @@ from collections.abc import Collection
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog
+from kvorum.core.task_lines import detail
 from kvorum.guests.container_config import ROOT, ContainerConfig, Source
 
 STANDARD_EXCLUDES = ("/tmp/?*", "/var/tmp/?*", "/var/run/?*.pid")  # noqa: S108
@@ -28,7 +29,7 @@ def log_mounts(config: ContainerConfig, log: InfoLog) -> None:
     """Name each mount point, and say whether the backup has its files."""
     for key, mount in config.mounts.items():
         if mount.backup:
-            log.line(f"including mount point {key} ('{mount.path}') in backup")
+            log.line(detail(f"including mount point {key} ('{mount.path}') in backup"))
         else:
             reason = "it lacks backup=1" if mount.source is Source.VOLUME else "not a volume"
             log.line(

@@ -30,6 +30,7 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
@@ -100,10 +101,10 @@ class GuestBackups:
         options = target.options
         running = self._manager.running(vmid) is not None
         config = self._manager.registry.config(vmid)
-        log.line(f"status = {'running' if running else 'stopped'}")
+        log.line(detail(f"status = {'running' if running else 'stopped'}"))
         _describe(config, target, log)
-        log.line(f"backup mode: {options.mode if running else 'stop'}")
-        log.line(f"ionice priority: {options.ionice}")
+        log.line(detail(f"backup mode: {options.mode if running else 'stop'}"))
+        log.line(detail(f"ionice priority: {options.ionice}"))
         hook_args = options.mode, str(vmid)
         async with self._holds.hold(vmid, target.unfinished, options.storage, who) as hold:
             await hook.run("pre-stop", *hook_args)
@@ -114,7 +115,7 @@ class GuestBackups:
             async with self._points.restarting(vmid) if stopped else contextlib.nullcontext():
                 if stopped:
                     await self._shut_down(vmid, hold, options, log)
-                log.line(f"creating vzdump archive '{target.name}'")
+                log.line(detail(f"creating vzdump archive '{target.name}'"))
                 await hook.run("pre-restart", *hook_args)
                 if restarts:
                     await self._manager.start(
@@ -129,7 +130,7 @@ class GuestBackups:
                 tracker=target.tracker,
                 base=target.base,
             ) as point:
-                log.line(f"started backup task '{uuid.uuid4()}'")
+                log.line(detail(f"started backup task '{uuid.uuid4()}'"))
                 if restarts:
                     await self._resume_guest(vmid, hold)
                 if restarts or (running and not stopped):
@@ -138,13 +139,13 @@ class GuestBackups:
                         if options.mode != "snapshot"
                         else ""
                     )
-                    log.line(f"resuming {config.type.noun} again{pause}")
+                    log.line(detail(f"resuming {config.type.noun} again{pause}"))
                 await hook.run("post-restart", *hook_args)
                 progress = ProgressLines(log, partial(self._manager.gate.set_progress, vmid, Kind.BACKUP))
                 packed = await self._pack(point, target, progress)
             progress.end(packed)
             if options.notes_template:
-                log.line("adding notes to backup")
+                log.line(detail("adding notes to backup"))
             identity = identities.token_of(self._manager.store, vmid)
             await target.complete(point.id, packed, self._notes(config, options), identity, log)
         return packed.file_bytes, tuple(point.disks)
@@ -154,7 +155,7 @@ class GuestBackups:
         if not options.rules:
             return
         rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
-        log.line(f"prune older backups with retention: {rules}")
+        log.line(detail(f"prune older backups with retention: {rules}"))
         removed, type = 0, self._manager.type_of(vmid)
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
         for backup in prune.mark_backups((each for each in volumes if not each.earlier), options.rules):
@@ -167,7 +168,7 @@ class GuestBackups:
                         f"the new backup is good, but the older ones were not pruned: {error}"
                     ).with_cause(error.cause) from error
                 removed += 1
-        log.line(f"pruned {removed} backup(s) not covered by keep-retention policy")
+        log.line(detail(f"pruned {removed} backup(s) not covered by keep-retention policy"))
 
     async def reclaim(self, options: BackupOptions, log: InfoLog) -> None:
         """Free the space of the backups that a job has removed. A failure only causes a warning."""
@@ -324,7 +325,7 @@ def _is_included_mount(key: str, disk: Disk) -> bool:
 
 def _describe(config: GuestConfig, target: Target, log: InfoLog) -> None:
     """Log what the backup will have. Raises ``BackupError`` for a container that can't be backed up."""
-    log.line(f"{config.type.noun} Name: {config.name}")
+    log.line(detail(f"{config.type.noun} Name: {config.name}"))
     if not isinstance(config, ContainerConfig):
         _log_disks(config, log)
         return
@@ -342,6 +343,6 @@ def _log_disks(config: GuestConfig, log: InfoLog) -> None:
             text = f"exclude disk '{key}' '{disk.file}': it is not on a storage, so it can't be backed up"
             log.warn(CodedWarning(text, ErrorCode.DISK_NOT_BACKED_UP.cause(drive=key, file=disk.file)))
         elif _is_included(key, disk):
-            log.line(f"include disk '{key}' '{disk.file}' {render_size(disk.size_bytes or 0)}")
+            log.line(detail(f"include disk '{key}' '{disk.file}' {render_size(disk.size_bytes or 0)}"))
         else:
             log.line(f"exclude disk '{key}' '{disk.file}' (backup=no)")

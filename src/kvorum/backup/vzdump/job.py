@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from kvorum.backup.errors import BackupError
+from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.notice import Recipients, Result
@@ -21,6 +22,7 @@ from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.backup.vzdump.runs import Run, Runs
 from kvorum.backup.vzdump.targets import Target
 from kvorum.backup.vzdump.turns import Turn, Turns
+from kvorum.core import task_lines
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -116,7 +118,7 @@ class BackupJobs:
     ) -> None:
         """Back up one guest after the other, and add each result to ``results``."""
         log, options = InfoLog(task_log), job.options
-        log.line(f"starting new backup job: {command}")
+        log.line(task_lines.detail(f"starting new backup job: {command}"))
 
         def hook() -> HookScript:  # each phase sees the storage as the phase before has left it
             return HookScript(options.script, log.line, self._backups.hook_environment(options))
@@ -143,7 +145,7 @@ class BackupJobs:
                 await hook().abort("job-abort", stopped=isinstance(error, asyncio.CancelledError))
                 raise
         succeeded = all(result.file for result in results)
-        log.line(f"Backup job finished {'successfully' if succeeded else 'with errors'}")
+        log.line(task_lines.detail(f"Backup job finished {'successfully' if succeeded else 'with errors'}"))
 
     async def _back_up_one(self, vmid: int, job: BackupJob, task_log: TaskLog, who: str) -> Result:
         """Back up one guest, and return the result.
@@ -154,8 +156,12 @@ class BackupJobs:
         log, started, target, options = InfoLog(task_log), time.monotonic(), None, job.options
         name, start_time, succeeded, cause = "", time.time(), False, None
         type = self._manager.type_of(vmid)  # programs parse these lines, which say "VM" for containers too
-        log.line(f"Starting Backup of VM {vmid} ({type.api})")
-        log.line(f"Backup started at {_now()}")
+        log.line(
+            task_lines.step(
+                f"Starting Backup of VM {vmid} ({type.api})", shown=f"backing up {type.label(vmid)}"
+            )
+        )
+        log.line(task_lines.detail(f"Backup started at {_now()}"))
         environment = {"VMTYPE": type.api, "HOSTNAME": "", **self._backups.hook_environment(options)}
         hook = HookScript(options.script, log.line, environment)
         hook_args = options.mode, str(vmid)
@@ -173,13 +179,18 @@ class BackupJobs:
             await self._reporter.record_success(vmid, start_time, options.storage, disks)
             await (job.twins or self._backups).prune(vmid, options, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
-            log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})")
-            log.line(f"Backup finished at {_now()}")
+            log.line(
+                task_lines.result(
+                    f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})",
+                    shown=f"{type.label(vmid)} is backed up to '{target.name}' ({report.size(size)})",
+                )
+            )
+            log.line(task_lines.detail(f"Backup finished at {_now()}"))
             succeeded = True
         except KvorumError as error:
             cause = error.cause
             log.error(f"Backup of VM {vmid} failed - {error}")
-            log.line(f"Failed at {_now()}")
+            log.line(task_lines.detail(f"Failed at {_now()}"))
             await hook.abort("backup-abort", *hook_args)
         except asyncio.CancelledError:
             log.error(f"Backup of VM {vmid} failed - interrupted by signal")

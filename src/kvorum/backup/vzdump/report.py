@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from kvorum.backup.worker.jobs import Notice, Packed, Progress
-from kvorum.core.task_lines import prefixed
+from kvorum.core.task_lines import detail, prefixed
 from kvorum.interface import TaskLog
 from kvorum.tasks.log_file import one_line
 
@@ -93,23 +93,23 @@ class ProgressLines:
             Progress(done=packed.total, total=packed.total, zero=packed.zero, reused=packed.reused)
         )
         if percent := round(100 * packed.zero / (packed.total or 1)):
-            self.log.line(f"backup is sparse: {size(packed.zero)} ({percent}%) total zero data")
+            self.log.line(detail(f"backup is sparse: {size(packed.zero)} ({percent}%) total zero data"))
         if packed.reused:
             percent = 100 * packed.reused // packed.total
-            self.log.line(f"backup is incremental: {size(packed.reused)} ({percent}%) unchanged data")
+            self.log.line(detail(f"backup is incremental: {size(packed.reused)} ({percent}%) unchanged data"))
         seconds = max(1, round(self.clock() - self._started_at))
         rate = size(packed.total / seconds)
-        self.log.line(f"transferred {packed.total / _GIB:.2f} GiB in {seconds} seconds ({rate}/s)")
+        self.log.line(detail(f"transferred {packed.total / _GIB:.2f} GiB in {seconds} seconds ({rate}/s)"))
         file = packed.file_bytes
         file_size = f"{file / _GIB:.2f}GB" if file >= _GIB else f"{file // _MIB}MB"
-        self.log.line(f"archive file size: {file_size}")
+        self.log.line(detail(f"archive file size: {file_size}"))
 
     def _on_step(self, text: str, fraction: float) -> None:
         self.log.progress(fraction, text)
         is_new = text != self._step
         if is_new or self.clock() - self._step_logged_at >= LOG_EVERY_S:
             # Monitoring programs take a line that begins with a percentage for the progress of the copying.
-            self.log.line(text if is_new else f"{text}: {fraction:.0%}")
+            self.log.line(text if is_new else detail(f"{text}: {fraction:.0%}"))
             self._step, self._step_logged_at = text, self.clock()
 
     def _log_progress(self, progress: Progress) -> None:
@@ -125,7 +125,7 @@ class ProgressLines:
             duration(now - self._started_at),
         )
         rates = f"read: {size(read)}/s, write: {size(written)}/s"
-        self.log.line(f"{percent:3d}% ({done}) in {total_time}, {rates}")
+        self.log.line(detail(f"{percent:3d}% ({done}) in {total_time}, {rates}"))
         self._logged_at, self._logged_done_bytes, self._logged_data_bytes = now, progress.done, data
 
 

@@ -39,6 +39,7 @@ from kvorum.core.errors import (
     ParameterError,
 )
 from kvorum.core.guest_types import GuestType
+from kvorum.core.task_lines import detail, result
 from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import (
@@ -81,7 +82,7 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     async def run(log: TaskLog) -> None:
         await create(cluster, config.text, log.line)
 
-    return Work("clustercreate", p.clustername, run)
+    return Work("clustercreate", p.clustername, run, result=f"the cluster '{p.clustername}' is created")
 
 
 @method(
@@ -145,7 +146,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             log.warn(warning)
         log.line(f"Establishing API connection with host '{p.hostname}'")
         async with RemoteNode(p.hostname, password, fingerprint) as remote:
-            log.line("Login succeeded." if secret is None else "The join token is valid.")
+            log.line(detail("Login succeeded." if secret is None else "The join token is valid."))
             peer = RemotePeer(remote, ctx.store.node, form, secret)
             withdrawal = secret or form["withdrawal"]
             peer_notes = {"host": p.hostname, "fingerprint": fingerprint, "secret": withdrawal}
@@ -163,7 +164,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             log.line(message)
         for problem in await size_problems(ctx.store):
             log.warn(f"{problem.message} {problem.remedy}")
-        log.line(f"successfully added node '{ctx.store.node}' to cluster.")
+        log.line(result(f"successfully added node '{ctx.store.node}' to cluster."))
 
     return Work("clusterjoin", "", run)
 

@@ -21,6 +21,7 @@ from kvorum.cluster.votes.expected_votes import expect_votes
 from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.guest_types import GuestType, named
+from kvorum.core.task_lines import result
 from kvorum.interface import (
     Anyone,
     Boolean,
@@ -151,7 +152,7 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     async def run(log: TaskLog) -> None:
         ctx.service(Authentication).keep_root_tickets()
         await leave(cluster, who, log.line, removed=is_removed, last=is_last)
-        log.line(f"node '{store.node}' is no longer in a cluster; its web page has a new certificate")
+        log.line(result(f"node '{store.node}' is no longer in a cluster; its web page has a new certificate"))
 
     return Work("clusterleave", "", run)
 

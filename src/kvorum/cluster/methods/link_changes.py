@@ -16,6 +16,7 @@ from kvorum.cluster.links.readdress import LINK, Readdress
 from kvorum.cluster.methods.models import Links, configured, listed_node
 from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
+from kvorum.core.task_lines import result
 from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.interface import (
     Boolean,
@@ -101,7 +102,7 @@ async def add_link(ctx: Context, p: Addition) -> Work:
 
     async def run(log: TaskLog) -> None:
         await relinker.carry_out(change, who, log.line)
-        log.line(f"link {p.link} connects all nodes that are online")
+        log.line(result(f"link {p.link} connects all nodes that are online"))
 
     return Work("clusterlinks", str(p.link), run)
 
@@ -170,7 +171,7 @@ async def remove_link(ctx: Context, p: LinkRemoval) -> Work:
 
     async def run(log: TaskLog) -> None:
         await relinker.carry_out(change, who, log.line)
-        log.line(f"link {p.link} was removed")
+        log.line(result(f"link {p.link} was removed"))
         _, new_config = configured(ctx.store)
         if len(new_config.links) == 1:
             log.line(

@@ -36,6 +36,7 @@ from kvorum.cluster.qdevice.secure_shell import PORT, SecureShell, changed_key, 
 from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, Host, setup
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
+from kvorum.core.task_lines import result
 from kvorum.interface import (
     Boolean,
     Command,
@@ -284,7 +285,7 @@ async def remove_device(ctx: Context, p: Removal) -> Work:
         if len(new_config.nodes) == 2:
             text = "two nodes without a third vote remain: if one of them fails, nothing can be changed"
             log.warn(CodedWarning(text, ErrorCode.THIRD_VOTE_REMOVED.cause()))
-        log.line(f"removed the QDevice: {new_config.total_votes} votes, quorum {new_config.quorum}")
+        log.line(result(f"removed the QDevice: {new_config.total_votes} votes, quorum {new_config.quorum}"))
 
     return Work("qdeviceremove", "", run)
 
@@ -360,7 +361,9 @@ async def _run_setup(
     request = host.request if isinstance(host, HostByHand) else None
     await setup(changer, host, device, known_host, install, log.line, request)
     _, config = configured(changer.store)
-    log.line(f"the QDevice at {device.address} votes: {config.total_votes} votes, quorum {config.quorum}")
+    log.line(
+        result(f"the QDevice at {device.address} votes: {config.total_votes} votes, quorum {config.quorum}")
+    )
 
 
 async def _check_nodes(changer: Changer, p: Setup) -> None:

@@ -13,6 +13,7 @@ from kvorum.cluster.rename.under_way import TASK
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.guest_types import GuestType
+from kvorum.core.task_lines import result
 from kvorum.interface import (
     Boolean,
     Command,
@@ -75,7 +76,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
 
     async def run(log: TaskLog) -> None:
         await rename_node(renaming, p.name, who, log.line)
-        log.line(f"node '{old}' is now '{p.name}'; its daemons restart")
+        log.line(result(f"node '{old}' is now '{p.name}'; its daemons restart"))
         log.line(f"note: add '{p.name}' to /etc/hosts of the other nodes if '{old}' is listed there")
         restart_daemon(LINGER_S, cluster.change_lock)
 

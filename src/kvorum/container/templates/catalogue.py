@@ -11,6 +11,7 @@ from pathlib import Path
 from kvorum.container.templates import index
 from kvorum.container.templates.index import Template
 from kvorum.core import property_string
+from kvorum.core.task_lines import result
 from kvorum.interface import TaskLog
 from kvorum.storage import signatures
 from kvorum.storage.arrival import IncomingFile, destination_of, has_checksum
@@ -111,7 +112,7 @@ class Catalogue:
         if await kind.access(os.path.lexists, path):
             if not await has_checksum(path, "sha256", template.sha256, kind.access):
                 raise StorageError(f"'{volume}' already exists with another checksum; remove it first")
-            log.line(f"'{volume}' already exists with the right checksum, so nothing is downloaded")
+            log.line(result(f"'{volume}' already exists with the right checksum, so nothing is downloaded"))
             return
         url = f"{server.url}/{template.path}"
         log.line(f"downloading {redact_url(url)} to {path}")
@@ -126,7 +127,7 @@ class Catalogue:
         except TimeoutError:
             raise StorageError(f"'{redact_url(url)}' took over {DOWNLOAD_DEADLINE_S:g} s") from None
         await incoming.commit(template.sha256)
-        log.line(f"download of '{volume}' finished: {template.size_bytes} bytes, checksum verified")
+        log.line(result(f"download of '{volume}' finished: {template.size_bytes} bytes, checksum verified"))
 
 
 async def _read_index(server: Server) -> list[Template]:

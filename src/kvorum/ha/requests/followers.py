@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from kvorum.core.current_task import report_downtime
 from kvorum.core.reconciler import Signal
+from kvorum.core.task_lines import detail
 from kvorum.ha.agent import Job
 from kvorum.ha.status.reports import FailedJob
 from kvorum.interface import TaskLog
@@ -52,7 +53,7 @@ class Followers:
         """Announce that a job runs as the task ``upid``."""
         self._working.add(job.sid)
         for follower in self.of(job.sid):
-            follower.log.line(f"HA runs task {upid}")
+            follower.log.line(detail(f"HA runs task {upid}"))
 
     def end(self, job: Job, failed: FailedJob | None) -> None:
         """Announce a job's result."""

@@ -18,6 +18,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.features import DISK_STATES
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import until
+from kvorum.core.task_lines import result, step
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
 from kvorum.ha.agent import Action
@@ -137,7 +138,7 @@ class ManagedGuests(Participant, Fencing):
             refuse_in_error(sid, record)
 
         async def run(log: TaskLog) -> None:
-            log.line(f"Requesting HA {command} for {label}")
+            log.line(step(f"Requesting HA {command} for {label}", shown=f"asking HA to {command} {label}"))
             with self._followers.follow(sid, log) as follower:
                 order = await self._submit_request(operation, log)
                 await self._wait(follower, action, operation, order)
@@ -277,7 +278,7 @@ class ManagedGuests(Participant, Fencing):
             progress = self._progress(follower, record, order)
             if is_done(action, operation.target, progress):
                 if action is Action.START and progress.status and progress.status.node != store.node:
-                    follower.log.line(f"HA has started {label} on node '{progress.status.node}'")
+                    follower.log.line(result(f"HA has started {label} on node '{progress.status.node}'"))
                 return True
             if record.disarm is not None and action is Action.START and not is_arm_pending(store):
                 text = f"HA is disarmed, so {label} starts only when HA is armed"

@@ -13,6 +13,7 @@ import msgspec
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler
+from kvorum.core.task_lines import result
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine, Runner
@@ -132,7 +133,12 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         if limits_warning := self._starter.resources.unenforced_limits_warning(guest.config):
             log_line(limits_warning)
         record = guest.record
-        log_line(f"VM {guest.vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
+        log_line(
+            result(
+                f"VM {guest.vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})",
+                shown=f"VM {guest.vmid} started",
+            )
+        )
 
     async def shut_down(self, guest: RunningGuest, timeout_s: float) -> bool:
         agent = self._manager.agent(guest.vmid) if guest.config.agent.enabled else None

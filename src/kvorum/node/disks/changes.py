@@ -18,6 +18,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Log, Pending
+from kvorum.core.task_lines import output
 from kvorum.node.disks import inventory, mount_units, zpool
 from kvorum.node.disks.tools import CHANGE_S, DiskError, Missing, Tools
 from kvorum.storage.kinds.lvm import locator
@@ -91,9 +92,9 @@ class Changes:
 
     async def run(self, log: Log, *command: str, stdin: str = "") -> None:
         """Run a command, and write it and its output to the log."""
-        log.line(f"# {' '.join(command)}")
+        log.line(output(f"# {' '.join(command)}"))
         for line in (await self.tools.run(*command, deadline_s=CHANGE_S, stdin=stdin)).splitlines():
-            log.line(line)
+            log.line(output(line))
 
     async def _settle(self, device: str) -> None:
         with suppress(DiskError):  # without udev, there is nothing to wait for

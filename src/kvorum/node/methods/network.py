@@ -19,6 +19,7 @@ from kvorum.cluster.fencing import Fencing
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.host_files import HostFiles
+from kvorum.core.task_lines import result
 from kvorum.corosync.configuration import Configuration
 from kvorum.interface import (
     Beside,
@@ -508,7 +509,7 @@ async def create_bridge(ctx: Context, p: NewBridge) -> Work:
 
     async def run(log: TaskLog) -> None:
         if planned.text is None:
-            log.line(f"{p.bridge} is already a bridge on {planned.card}; nothing was changed")
+            log.line(result(f"{p.bridge} is already a bridge on {planned.card}; nothing was changed"))
             return
         async with files.edit_lock:  # an edit that began with the old file would undo the bridge
             if await asyncio.to_thread(_read_current_and_pending, files) != (current, pending):
@@ -521,7 +522,9 @@ async def create_bridge(ctx: Context, p: NewBridge) -> Work:
                 )
             finally:
                 ctx.services.checks.run_soon(network_problems.CHECK)
-        log.line(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+        log.line(
+            result(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+        )
 
     return Work("srvreload", "networking", run)
 
@@ -539,7 +542,9 @@ async def _managed_bridge(
         finally:
             ctx.services.checks.run_soon(network_problems.CHECK)
         log.line(f"from now on, change the addresses in /etc/{next(iter(new.files))}")
-        log.line(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+        log.line(
+            result(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+        )
 
     return Work("srvreload", "networking", run)
 

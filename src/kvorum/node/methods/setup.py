@@ -13,6 +13,7 @@ from kvorum.access import objects
 from kvorum.cluster.keys.node_files import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
 from kvorum.core.host_files import HostFiles
+from kvorum.core.task_lines import result
 from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
 from kvorum.interface.formats import IpAddress
 from kvorum.node.disks import guard
@@ -117,7 +118,7 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
         await storages.change(
             lambda old: _with_storage(old, name, p.node, pool, options), who=ctx.identity.name
         )
-        log.line(f"the storage '{name}' is ready for VMs and containers")
+        log.line(result(f"the storage '{name}' is ready for VMs and containers"))
 
     if all(entry.id != name for entry in facts.storages):
         objects.warn_of_existing(ctx, f"/storage/{name}")
@@ -125,7 +126,7 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
 
 
 async def _nothing(log: TaskLog) -> None:
-    log.line("the node already has this storage")
+    log.line(result("the node already has this storage"))
 
 
 def _require_own_host(ctx: Context) -> None:

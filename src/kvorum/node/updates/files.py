@@ -7,6 +7,7 @@ remove or rename a file or a field.
 from __future__ import annotations
 
 import contextlib
+import enum
 import fcntl
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -97,3 +98,14 @@ DPKG = "dpkg"
 def save(path: Path, value: msgspec.Struct) -> None:
     """Replace a file durably. Raises ``OSError``."""
     durable.write(path, msgspec.json.encode(value))
+
+
+class Says(enum.StrEnum):
+    """How the worker's own lines begin. All other lines of its log are the output of apt and dpkg."""
+
+    REPAIR = "An earlier installation did not finish. Running 'dpkg --configure -a' first."
+    DOWNLOAD = "Downloading the updates."
+    INSTALL = "Installing the updates. From here on, the task can't be stopped."
+    WAIT = "Waiting for another program that installs packages."
+    KERNELS = "Removing old kernels:"
+    REMOVALS = "apt would remove:"

@@ -17,9 +17,10 @@ from pathlib import Path
 from kvorum.core import durable, lenient, programs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.reconciler import until
+from kvorum.core.task_lines import output, result
 from kvorum.interface import Detached, TaskLog, Work
 from kvorum.node.updates.apt import Apt
-from kvorum.node.updates.files import DPKG, Files, Installation, Job, save
+from kvorum.node.updates.files import DPKG, Files, Installation, Job, Says, save
 from kvorum.node.updates.output import without_logins
 from kvorum.node.updates.package_file import PackageFiles
 from kvorum.tasks.log_file import one_line
@@ -190,7 +191,7 @@ class Installer:
         await self._after(log)
         if state.status != "ok":
             raise KvorumError(state.message)
-        log.line(state.message)
+        log.line(result(state.message))
 
     def _read(self, offset: int) -> bytes:
         try:
@@ -203,4 +204,5 @@ class Installer:
 
 def _shown(line: bytes) -> str:
     """Returns what a terminal would show of a line: the text after its last carriage return."""
-    return one_line(without_logins(line.rstrip(b"\r").rpartition(b"\r")[2].decode(errors="replace")))
+    text = one_line(without_logins(line.rstrip(b"\r").rpartition(b"\r")[2].decode(errors="replace")))
+    return text if text.startswith(tuple(Says)) else output(text)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from kvorum.core import clock, durable, lenient
 from kvorum.core.errors import KvorumError
+from kvorum.core.task_lines import output
 from kvorum.interface import TaskLog
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.files import save
@@ -100,7 +101,7 @@ class Refresher:
                 if line.startswith("W: "):
                     log.warn(line.removeprefix("W: "))
                 elif not quiet or line.startswith("E: "):
-                    log.line(line)
+                    log.line(output(line))
             status = await process.wait()
         return (apt_error("\n".join(lines)) or f"apt ended with status {status}") if status else ""
 

@@ -12,6 +12,7 @@ from kvorum.core import clock, property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
 from kvorum.core.reconciler import Reconciler, running
+from kvorum.core.task_lines import result
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.updates import refresh, restarts, space
@@ -78,7 +79,7 @@ class Updates:
                 await self.refresher.announce(plan.changes, lambda: self._notify(self._event(plan)))
             if error:
                 raise KvorumError(error)
-            log.line(f"Updates available: {len(plan.changes)}")
+            log.line(result(f"Updates available: {len(plan.changes)}"))
 
         return Work(refresh.TASK, "", run)
 

@@ -24,7 +24,7 @@ from kvorum.core.plain_text import listed
 from kvorum.core.programs import STDOUT, Ending
 from kvorum.node.updates import space
 from kvorum.node.updates.apt import SIMULATE, UPGRADE, Apt
-from kvorum.node.updates.files import DPKG, Files, Installation, Job, save
+from kvorum.node.updates.files import DPKG, Files, Installation, Job, Says, save
 from kvorum.node.updates.output import installation_error
 from kvorum.node.updates.package_file import require_intact
 from kvorum.node.updates.plan import Plan
@@ -60,19 +60,19 @@ class Worker:
             require_intact(Path(self._job.package_file), self._job.package_sha256)
         self._wait_for_dpkg()
         if self._unfinished():
-            self._say("An earlier installation did not finish. Running 'dpkg --configure -a' first.")
+            self._say(Says.REPAIR)
             # A failure is not final, because a newer version of the package may mend it.
             self._run(self._apt.dpkg(*KEEP_FILES, "--configure", "-a"), check=False)
         plan = self._plan()
         space.remove_unused_downloads(plan)
         if plan.changes:
-            self._say("Downloading the updates.")
+            self._say(Says.DOWNLOAD)
             self._run([*self._apt_get, "--download-only", *UPGRADE], stoppable=True)
             self._wait_for_dpkg()
             plan = self._plan()  # again, because somebody may have refreshed the lists during the download
         if not self._files.pass_gate(DPKG):
             raise _Stopped
-        self._say("Installing the updates. From here on, the task can't be stopped.")
+        self._say(Says.INSTALL)
         if plan.old_kernels:  # first, and with dpkg: apt would configure a new kernel in the full /boot
             self._remove_kernels(list(plan.old_kernels))
         removes = set(plan.removals) - plan.old_kernels.keys()
@@ -96,7 +96,7 @@ class Worker:
         return done + (f"; apt keeps back {listed(plan.kept_back)}" if plan.kept_back else "")
 
     def _remove_kernels(self, packages: Sequence[str]) -> None:
-        self._say(f"Removing old kernels: {' '.join(packages)}")
+        self._say(f"{Says.KERNELS} {' '.join(packages)}")
         try:
             self._run(self._apt.dpkg("--remove", *packages))
         except KvorumError:
@@ -112,7 +112,7 @@ class Worker:
             raise KvorumError(installation_error(answer.output, answer.status))
         plan = Plan.decode(answer.output)
         if plan.refusal:
-            self._say(f"apt would remove: {' '.join(plan.removals)}")
+            self._say(f"{Says.REMOVALS} {' '.join(plan.removals)}")
         if refusal := space.refusal(self._apt.root, plan):
             raise KvorumError(refusal)
         return plan
@@ -135,7 +135,7 @@ class Worker:
         deadline, announced = time.monotonic() + self._job.lock_wait_s, False
         while self._is_locked("lock-frontend") or self._is_locked("lock"):
             if not announced:
-                self._say("Waiting for another program that installs packages.")
+                self._say(Says.WAIT)
                 announced = True
             if self._files.at_gate():
                 raise _Stopped

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler, until
+from kvorum.core.task_lines import result
 from kvorum.interface import TaskLog
 from kvorum.notifications.model import Event
 from kvorum.notifications.root_mail import setup
@@ -95,7 +96,9 @@ class RootMail:
                     with contextlib.suppress(KvorumError):  # the first error matters more
                         await _on_host(setup.disable)
                 raise
-        task_log.line(f"The test mail has arrived, and is passed on as a notification of the type {TYPE}.")
+        task_log.line(
+            result(f"The test mail has arrived, and is passed on as a notification of the type {TYPE}.")
+        )
 
     async def disable(self) -> None:
         """Switch the forwarding off."""

@@ -22,6 +22,7 @@ from kvorum.core.errors import Conflict, unknown_node
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail, result
 from kvorum.guests import firewall, windows_passwords
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
@@ -165,7 +166,7 @@ class Clones:
             for warning in warnings_at_source(self._manager, self._storages, moved, options.node, {}):
                 log.line(f"note for the first start: {warning}")
         where = f" on node '{options.node}'" if options.node else ""
-        log.line(f"{clone.label} is a clone of {config.label}{where}")
+        log.line(result(f"{clone.label} is a clone of {config.label}{where}"))
 
     @contextlib.asynccontextmanager
     async def _hold_original(self, options: CloneOptions) -> AsyncIterator[None]:
@@ -250,12 +251,12 @@ class Clones:
             if copy.key == "tpmstate0" and not options.snapshot and copy.source.capabilities.files:
                 # The linked clone would be a qcow2 image, which swtpm can't use.
                 disks[copy.key] = await raw_copy(self._storages, copy.disk, options.newid, operation)
-                log.line(f"{copy.key}: copy '{disks[copy.key].file}'")
+                log.line(detail(f"{copy.key}: copy '{disks[copy.key].file}'"))
                 continue
             volume = await LinkedClones.of(copy.source).clone(
                 copy.disk.volume, copy.snapshot, options.newid, operation.record_volume
             )
-            log.line(f"{copy.key}: linked clone '{volume}'")
+            log.line(detail(f"{copy.key}: linked clone '{volume}'"))
             disks[copy.key] = Disk(str(volume), copy.disk.options)
         return disks
 

@@ -20,6 +20,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import SUFFIX, Intent
 from kvorum.core.recovery import Urgency
+from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
@@ -168,7 +169,7 @@ class Templates:
                 if disk.volume is not None and only_disk in ("", key) and not is_foreign(config.vmid, disk):
                     base = await Bases.of(self._storages.of(disk.volume)).make_base(disk.volume)
                     bases[key] = str(Disk(str(base), disk.options))
-                    log.line(f"{key}: '{base}' is now a template disk")
+                    log.line(result(f"{key}: '{base}' is now a template disk"))
         finally:
             after = config.edit(bases, frozenset({"lock"}))
             moved = {config.disks[key].file: after.disks[key].file for key in bases}

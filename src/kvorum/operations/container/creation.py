@@ -174,7 +174,12 @@ class Creation:
                 await power.start(self._manager, vmid, who, log)
                 await until_installed(self._manager, vmid, log)
 
-        return Work("vzrestore" if plan.is_restore else "vzcreate", str(vmid), run)
+        return Work(
+            "vzrestore" if plan.is_restore else "vzcreate",
+            str(vmid),
+            run,
+            result=f"{config.label} is {'restored' if plan.is_restore else 'created'}",
+        )
 
     async def _convert(self, vmid: int, log: TaskLog) -> None:
         """Do what ``pct template`` does. A storage without base images still holds a template."""

@@ -24,6 +24,7 @@ from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
+from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, check_protection, volumes_at
 from kvorum.guests.config.drives import PREVIOUS, free_key, is_disk_key, owned
@@ -147,7 +148,7 @@ class ImageChange:
             await manager.check_not_elsewhere(vmid)
             old = await self._present_record(config, log)
             if isinstance(target, _Newer) and old is not None and old.digest == target.digest:
-                log.line(f"{config.label} has this image already")
+                log.line(result(f"{config.label} has this image already"))
                 return
             pruned = volumes_at(config, previous_keys(config)) if operation.destroys else []
             async with self._ctx.service(Unfinished).operation(
@@ -317,7 +318,7 @@ class ImageChange:
         after = after.edit({key: allowed[key] for key in allowed.keys() & after.settings.keys()})
         after = with_root(after, drives, prune=prune)
         await registry.replace(before, after, who=self._operation.who, rewritten=made)
-        log.line(f"{config.label} has {new.label} in place of {old.label}")
+        log.line(result(f"{config.label} has {new.label} in place of {old.label}"))
         for key, value in image_record.overridden(after, new).items():
             if old.digest:
                 log.line(f"{key[:80]}: the container keeps its own value")

@@ -8,6 +8,7 @@ from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests.claims import check_luns
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import parse_drives
@@ -85,7 +86,7 @@ class NewVolumes:
                 size = await self._storages.of(volume).size(volume)
                 settings[key] = str(disk.with_volume(volume, size))
                 if key in self.wanted:
-                    log_line(f"{key}: created '{volume}' with {render_size(size)}")
+                    log_line(detail(f"{key}: created '{volume}' with {render_size(size)}"))
         return settings
 
     def _format(self, key: str) -> str | None:

@@ -15,6 +15,7 @@ from kvorum.container.volumes.model import Purpose, Way
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError, WritesLost
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import grown_size
 from kvorum.guests.config.references import replaced
@@ -96,7 +97,7 @@ class Upkeep:
                 await GuestDisks.of(kind).grow(volume, new_bytes)
             new_bytes = await kind.size(volume)  # a device grows in whole extents
             await self._registry.replace(config, replaced(config, volume, volume, new_bytes), who=self._who)
-            log_line(f"{key}: '{volume}' now has {render_size(new_bytes)}")
+            log_line(result(f"{key}: '{volume}' now has {render_size(new_bytes)}"))
             try:
                 if running is not None:
                     await ext4.grow(running.entries[key].device, is_mounted=True)

@@ -15,6 +15,7 @@ from typing import Any
 
 from kvorum.core.guest_errors import GuestError, QmpRefused
 from kvorum.core.plain_text import mib
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.qemu import block_nodes, descriptors, mirror_jobs, seeding, yank
 from kvorum.qemu.disks import node_name
@@ -72,7 +73,11 @@ async def mirror_until_synced(
             await seed({key: node})
             await monitor.execute("block-job-resume", {"device": job})
             async for (behind,) in seeding.catching_up(monitor, {job: key}, TICK_S):
-                log.line(f"{key}: transferred {mib(behind['offset'])} of {mib(behind['len'])} of new writes")
+                log.line(
+                    detail(
+                        f"{key}: transferred {mib(behind['offset'])} of {mib(behind['len'])} of new writes"
+                    )
+                )
         await _until_ready(monitor, events, key, log)
         if can_change_mode:
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
@@ -84,7 +89,7 @@ async def mirror_until_synced(
             with contextlib.suppress(TimeoutError):
                 event = await events.next(_SYNC_POLL_S)
                 _check(event.name, event.data, job)
-    log.line(f"{key}: the copy is in sync")
+    log.line(detail(f"{key}: the copy is in sync"))
 
 
 async def flush_copy(monitor: Monitor, key: str) -> None:
@@ -162,7 +167,7 @@ async def _until_ready(monitor: Monitor, events: Subscription, key: str, log: Ta
             if (job := (await jobs(monitor)).get(key)) is not None and job["len"]:
                 done, total = job["offset"], job["len"]
                 log.progress(done / total)
-                log.line(f"{key}: transferred {mib(done)} of {mib(total)} ({done / total:.1%})")
+                log.line(detail(f"{key}: transferred {mib(done)} of {mib(total)} ({done / total:.1%})"))
             continue
         _check(event.name, event.data, job_of(key))
         if event.name == "BLOCK_JOB_READY" and event.data.get("device") == job_of(key):

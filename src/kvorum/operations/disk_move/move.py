@@ -25,6 +25,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import check_own
@@ -132,7 +133,9 @@ class Mover:
         if guest:
             await self._manager.trim(vmid, log.line)
         rest = "" if options.delete else f"; '{old}' is now unused"
-        log.line(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
+        log.line(
+            result(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
+        )
 
     async def _warn_of_lost_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> None:
         try:

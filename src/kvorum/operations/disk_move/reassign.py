@@ -14,6 +14,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests import disk_ids
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
@@ -150,7 +151,7 @@ class Reassigner:
             ):
                 await self._write(move, new)
         source, target = map(self._manager.label, (move.vmid, move.target_vmid))
-        log.line(f"{move.key} of {source} is now {move.target_key} of {target}: '{new}'")
+        log.line(result(f"{move.key} of {source} is now {move.target_key} of {target}: '{new}'"))
 
     async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
         """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""

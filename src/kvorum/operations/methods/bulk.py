@@ -8,6 +8,7 @@ from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.core.task_lines import Mark, mark_of, marked
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
     Boolean,
@@ -118,7 +119,7 @@ async def start_all(ctx: Context, p: StartAll) -> Work:
     async def run(log: TaskLog) -> None:
         await start_in_order(manager, stopped, Origin.BULK, ctx.identity.name, log, workers)
 
-    return Work("startall", "", run)
+    return Work("startall", "", run, result=processed(stopped))
 
 
 @method(
@@ -141,7 +142,7 @@ async def stop_all(ctx: Context, p: StopAll) -> Work:
             manager, running, Origin.BULK, who, log, workers, timeout_s=p.timeout, force=p.force_stop
         )
 
-    return Work("stopall", "", run)
+    return Work("stopall", "", run, result=processed(running))
 
 
 @method(
@@ -195,7 +196,10 @@ class _GuestLog:
         self._log = log
 
     def line(self, text: str) -> None:
-        self._log.line(f"{self._label}: {text}")
+        role, shown = mark_of(text)
+        if shown and self._label not in shown:
+            shown = f"{self._label}: {shown}"
+        self._log.line(marked(f"{self._label}: {text}", Mark(role, shown)))
 
     def warn(self, text: str) -> None:
         self._log.warn(f"{self._label}: {text}")
@@ -240,7 +244,12 @@ def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -
         ctx.require(path, privilege)
 
 
+def processed(vmids: Sequence[int]) -> str:
+    """Returns the result of a bulk action. It claims no success, because a guest's failure is a warning."""
+    return f"processed {len(vmids)} guest{'s' * (len(vmids) != 1)}"
+
+
 def _work(
     type: str, vmids: Sequence[int], workers: int | None, action: Callable[[int, TaskLog], Awaitable[None]]
 ) -> Work:
-    return Work(type, "", lambda log: walk(vmids, workers or WORKERS, action, log))
+    return Work(type, "", lambda log: walk(vmids, workers or WORKERS, action, log), result=processed(vmids))

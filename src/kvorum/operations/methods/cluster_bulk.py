@@ -17,6 +17,7 @@ from pydantic import BeforeValidator, Field
 from kvorum.core import ids
 from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError
 from kvorum.core.ids import Upid
+from kvorum.core.task_lines import step
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import Registry, owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
@@ -38,7 +39,7 @@ from kvorum.interface import (
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.ordered import walk
-from kvorum.operations.methods.bulk import SelectedGuests, check_online, require_all_named
+from kvorum.operations.methods.bulk import SelectedGuests, check_online, processed, require_all_named
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.operations.parameters import GuestPath
 from kvorum.operations.vm.hibernate.hibernation import Hibernator
@@ -254,13 +255,20 @@ def _work(
         request = {"action": action, "user": user, **parameters}
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
         upid = str(await peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
-        log.line(f"{label(vmid)}: {action} on node '{node}': {upid}")
+        log.line(
+            step(
+                f"{label(vmid)}: {action} on node '{node}': {upid}",
+                shown=f"{label(vmid)}: {action} on node '{node}'",
+            )
+        )
         status = await wait_for_task(peers, node, upid)
         if status != OK:
             raise KvorumError(status)
 
     max_workers = p.max_workers or p.maxworkers or workers
-    return Work(f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log, label))
+    return Work(
+        f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log, label), result=processed(vmids)
+    )
 
 
 def _should_include(record: GuestRecord | None, wanted_status: str) -> bool:

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
-from kvorum.core.current_task import report_downtime
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.operations.migration.options import MigrationOptions
@@ -41,10 +40,9 @@ async def migrate(services: Services, restarts: Restarts, options: MigrationOpti
                 log.line(f"shutting CT {vmid} down")
                 await run_to_completion(manager.shutdown(shutdown, log.line))  # it can't be taken back
             replica = await copies.renew(vmid, target, log) if replica else None
-        await migration.run_after_shutdown(replica, start and partial(_start_timed, start, stopped_at, log))
+        await migration.run_after_shutdown(replica, start and partial(_start_timed, start, stopped_at))
 
 
-async def _start_timed(start: Callable[[], Awaitable[None]], stopped_at: float, log: TaskLog) -> None:
-    """Start the container, and report the time since its shutdown began."""
-    await start()
-    report_downtime(log, round((time.monotonic() - stopped_at) * 1000))
+async def _start_timed(start: Callable[[], Awaitable[bool]], stopped_at: float) -> int | None:
+    """Start the container. Returns the milliseconds since its shutdown began, or ``None`` if it stays off."""
+    return round((time.monotonic() - stopped_at) * 1000) if await start() else None

@@ -22,6 +22,7 @@ from kvorum.core import durable
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError, QmpError, QmpRefused
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
 from kvorum.guests.configs import parse_config
@@ -187,12 +188,12 @@ class HistorySender:
                 in_thread(copy) as (work, progress),
             ):
                 await self._follow(disk.key, work, progress, size)
-        self._log.line(f"{disk.key}: sent {progress.sent_bytes / (1 << 20):.1f} MiB of changes")
+        self._log.line(detail(f"{disk.key}: sent {progress.sent_bytes / (1 << 20):.1f} MiB of changes"))
 
     async def _follow(self, what: str, work: asyncio.Future[None], progress: Progress, size: int) -> None:
         """Wait for a copy, and log its progress."""
         while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
-            self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
+            self._log.line(detail(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB"))
             self._log.progress(progress.position / size)
         work.result()
 

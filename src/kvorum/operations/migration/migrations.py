@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from kvorum.core.errors import check_node
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.task_lines import detail
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog, Work
 from kvorum.operations.migration.options import SHUTDOWN_S, MigrationOptions
@@ -67,7 +68,7 @@ class Migrations:
         async def run(log: TaskLog) -> None:
             from kvorum.operations.migration import by_restart, source  # lazy: pveproxy does not need them
 
-            log.line(f"starting migration of {label} to node '{target}'")
+            log.line(detail(f"starting migration of {label} to node '{target}'"))
             if type is GuestType.CONTAINER and options.online and manager.running(vmid) is not None:
                 await by_restart.migrate(self._services, self._restarts, options, log)
             else:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.operations.migration.request import Answer, Request
 from kvorum.qemu import secret
@@ -38,7 +39,7 @@ async def copy_disks(
             f"driver=nbd,server.type=inet,server.host={answer.address},server.port={answer.disk_port},"
             f"export={node_name(disk.key)},tls-creds=tls"
         )
-        log.line(f"copying {disk.key} '{volume}'")
+        log.line(detail(f"copying {disk.key} '{volume}'"))
         is_zero = ["--target-is-zero"] if storages.get(disk.storage).is_sparse else []
         volume_size = await kind.size(volume)
         async with storages.volumes.reading(volume, "a migration") as source:

@@ -15,6 +15,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import IntentLog
 from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending
+from kvorum.core.task_lines import detail
 from kvorum.guests.gate import Origin
 from kvorum.interface import Peers, TaskLog
 from kvorum.lifecycle import power
@@ -42,18 +43,20 @@ class Restarts:
     @contextlib.asynccontextmanager
     async def afterwards(
         self, vmid: int, log: TaskLog, outcome: str = "is migrated"
-    ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    ) -> AsyncIterator[Callable[[], Awaitable[bool]]]:
         """Start a container when the block ends, or by the yielded function. Raises ``KvorumError``."""
         with self._intents.operation(str(vmid)) as intent:
             errors: list[KvorumError] = []
 
-            async def start() -> None:
+            async def start() -> bool:
+                """Returns whether the start has succeeded."""
                 if intent.record is not None:
                     try:
                         await self._start(vmid, log)
                     except KvorumError as error:
                         errors.append(error)
                     await durable.in_thread(intent.remove)
+                return not errors
 
             await durable.in_thread(intent.write, Record(vmid))
             try:
@@ -74,7 +77,7 @@ class Restarts:
             await self._peers.call(
                 node, "POST", f"/kvorum/nodes/{node}/incoming/{vmid}/start", {}, timeout=START_S
             )
-            log.line(f"CT {vmid} runs on node '{node}'")
+            log.line(detail(f"CT {vmid} runs on node '{node}'"))
 
     async def _finish(self, record: Record) -> None:
         with contextlib.suppress(TimeoutError):  # the shutdown may still be under way

@@ -28,6 +28,7 @@ from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.core.guest_types import GuestType
+from kvorum.core.task_lines import detail, result
 from kvorum.core.waiting import until_done
 from kvorum.guests import disk_ids
 from kvorum.guests import snapshot_tree as tree
@@ -77,6 +78,8 @@ from kvorum.store import Edit, File, Write
 from kvorum.vm.synchronous.graph import Graph
 
 RESUME_DEADLINE_S = 10.0
+_MAIN_STEPS = (Do.PREPARE, Do.SNAPSHOTS, Do.MIRROR, Do.COPY, Do.SEND, Do.SETTLE, Do.START, Do.ABORT_TARGET)
+"""The steps that a terminal shows, because a user may wait for them."""
 _WHILE_PAUSED = frozenset(
     {Do.FINISH_DISKS, Do.FINISH_MEMORY, Do.COMMIT, Do.SETTLE, Do.TURN, Do.RESUME_TARGET, Do.STOP_SOURCE}
 )
@@ -104,7 +107,9 @@ class Migration:
         self._outgoing = Outgoing(services.manager, services.storages, options)
         self._guest: RunningGuest | None = services.manager.vm(options.vmid)
         self._label = services.manager.label(options.vmid)
-        self._start: Callable[[], Awaitable[None]] | None = None
+        self._start: Callable[[], Awaitable[int | None]] | None = None
+        """Starts a container again, and returns its downtime in milliseconds if it runs."""
+        self._restart_ms: int | None = None
         self._token = secrets.token_hex(16)
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
@@ -128,6 +133,7 @@ class Migration:
         self._cause: Cause | None = None
         self._started_at = time.monotonic()
         self._protection: Protection | None = None
+        self._departure: Departure | None = None
         self._moved = ""
         """The guest's configuration on the target. It is rendered early, to keep the guest's pause short."""
         self._request = self._outgoing.request(self._guest, self._token)
@@ -154,7 +160,7 @@ class Migration:
         await self._outgoing.check(self._manager.registry.config(self._options.vmid), self._request)
 
     async def run_after_shutdown(
-        self, replica: Copy | None, start: Callable[[], Awaitable[None]] | None
+        self, replica: Copy | None, start: Callable[[], Awaitable[int | None]] | None
     ) -> None:
         """Like ``run``, with a ``replica`` that is up to date. ``start`` is called as soon as possible."""
         self._replica, self._start = replica, start
@@ -238,10 +244,14 @@ class Migration:
         if self._turn is not None:
             if others := sorted(self._replica.volumes.keys() - self._request.copies.keys()):
                 raise LeavesSync(f"the replica of {others[0]} lacks snapshots")
-            self._log.line(f"the replica of {', '.join(self._request.copies)} is in sync, so nothing is sent")
+            self._log.line(
+                detail(f"the replica of {', '.join(self._request.copies)} is in sync, so nothing is sent")
+            )
             return
         if replicas := self._request.copies:
-            self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
+            self._log.line(
+                detail(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
+            )
         if others := [key for key in self._replica.volumes if key not in replicas]:
             self._log.line(
                 f"the replica of {', '.join(others)} is not used, because the replica lacks snapshots"
@@ -249,9 +259,7 @@ class Migration:
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
-        untrue = (Do.MIRROR, Do.FINISH_DISKS, Do.FREE_DISKS) if self._turn is not None else ()  # in sync
-        if current not in (Do.CHECK, Do.LOCK, Do.COMMIT, Do.STOP_SOURCE, Do.RESUME_TARGET, *untrue):
-            self._log.line(current.value)
+        self._log_step(current)
         task = asyncio.create_task(self._carry_out(current))
         cancelled = False
         protected = state.undoing or state.committed or current in _WHILE_PAUSED
@@ -316,7 +324,7 @@ class Migration:
             case Do.STOP_SOURCE:
                 await self._stop_source()
             case Do.START | Do.FREE_DISKS:
-                await (self._start() if action is Do.START and self._start else self._free_disks())
+                await (self._restart() if action is Do.START else self._free_disks())
             case _:
                 await self._undo(action)
 
@@ -401,7 +409,9 @@ class Migration:
             self._protection = replace(self._protection, arriving=())
         await self._record_commit()
         if network := self._request.network:
-            self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
+            self._log.line(
+                detail(f"memory and disks are sent to {self._answer.address}, in the network {network}")
+            )
 
     async def _plan_protection(self) -> None:
         """Decide what becomes of the old disks and of the restore points, and warn about each loss."""
@@ -425,7 +435,7 @@ class Migration:
         added = plan.arriving if plan is not None else ()
         self._moved = moved_text(self._request, self._config_text, self._answer.volumes, added)
         if plan is not None:
-            left = Departure(
+            left = self._departure = Departure(
                 job=plan.job, config=self._config_text, moved_text=self._moved, point=plan.point,
                 at=time.time(), ids=plan.ids, earlier=tuple(plan.staying), extra=plan.extra,
                 identity=identities.token_of(self._manager.store, self._options.vmid),
@@ -589,6 +599,10 @@ class Migration:
         if self._memory is not None:
             self._memory.resumed()
 
+    async def _restart(self) -> None:
+        assert self._start is not None
+        self._restart_ms = await self._start()
+
     async def _free_disks(self) -> None:
         assert self._operation is not None
         confirmed = Do.RESUME_TARGET in dict(self._ended_at)
@@ -633,6 +647,18 @@ class Migration:
             raise MigrationFailed("the VM does not run, or the target was not prepared")
         return self._guest, self._answer
 
+    @property
+    def _keeps_disks(self) -> bool:
+        """Whether the disks on this node become the guest's replica."""
+        return self._turn is not None or self._departure is not None
+
+    def _log_step(self, current: Do) -> None:
+        untrue = [Do.MIRROR, Do.FINISH_DISKS] if self._turn is not None else []  # in sync
+        if self._keeps_disks:
+            untrue.append(Do.FREE_DISKS)
+        if current not in (Do.CHECK, Do.LOCK, Do.COMMIT, Do.STOP_SOURCE, Do.RESUME_TARGET, *untrue):
+            self._log.line(current.value if current in _MAIN_STEPS else detail(current.value))
+
     def _log_result(self, state: State) -> None:
         seconds = time.monotonic() - self._started_at
         if not state.committed:
@@ -643,28 +669,35 @@ class Migration:
                 f"'{self._options.target}' keeps trying to thaw them"
             )
         if Do.SNAPSHOTS in state.attempted:
-            self._log.line(self._history.summary())
-        self._log.line("steps: " + durations(self._started_at, self._ended_at))
+            self._log.line(detail(self._history.summary()))
+        self._log.line(detail("steps: " + durations(self._started_at, self._ended_at, self._keeps_disks)))
         if Do.RESUME_TARGET in state.attempted and Do.RESUME_TARGET not in dict(self._ended_at):
             vmid = self._options.vmid
             self._log.line(
-                f"migration finished with problems (duration {seconds:.1f} s): {self._label} now belongs to "
-                f"node '{self._options.target}', but that node did not confirm that it has taken over; run "
-                f"'{self._manager.type_of(vmid).command} status {vmid}' there"
+                result(
+                    f"migration finished with problems (duration {seconds:.1f} s): {self._label} now "
+                    f"belongs to node '{self._options.target}', but that node did not confirm that it has "
+                    f"taken over; run '{self._manager.type_of(vmid).command} status {vmid}' there"
+                )
             )
             return
         downtime = ""
         if self._memory is not None:
             downtime = f", downtime {self._memory.downtime_ms} ms"
             report_downtime(self._log, self._memory.downtime_ms)
-            self._log.line(self._memory.downtime_breakdown(self._ended_at))
-        self._log.line(f"migration finished successfully (duration {seconds:.1f} s){downtime}")
+            self._log.line(detail(self._memory.downtime_breakdown(self._ended_at)))
+        shown = f"{self._label} is now on node '{self._options.target}'{downtime}"
+        if self._restart_ms is not None:
+            report_downtime(self._log, self._restart_ms)
+            shown += f", downtime {self._restart_ms / 1000:.1f} s"
+        self._log.line(result(f"migration finished successfully (duration {seconds:.1f} s){downtime}", shown))
 
 
-def durations(started_at: float, ended_at: Sequence[tuple[Do, float]]) -> str:
+def durations(started_at: float, ended_at: Sequence[tuple[Do, float]], keeps_disks: bool = False) -> str:
     """Returns the duration of each step, as text."""
+    names = {Do.FREE_DISKS: "keeping the disks on this node"} if keeps_disks else {}
     starts = [started_at, *(end for _, end in ended_at)]
     return ", ".join(
-        f"{action.value} {(end - start) * 1000:.0f} ms"
+        f"{names.get(action, action.value)} {(end - start) * 1000:.0f} ms"
         for (action, end), start in zip(ended_at, starts, strict=False)
     )

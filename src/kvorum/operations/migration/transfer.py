@@ -15,6 +15,7 @@ from typing import Any
 
 from kvorum.core.guest_errors import MigrationFailed, QmpLate, QmpRefused
 from kvorum.core.plain_text import mib
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.operations.migration.request import Answer
 from kvorum.operations.migration.sequence import Do
@@ -168,8 +169,10 @@ class _Progress:
             raise MigrationFailed(f"no data has reached the target for {STALL_S:g} s")
         if ram and ram["total"]:
             self._log.line(
-                f"migration active, transferred {mib(ram['transferred'])} of {mib(ram['total'])} VM-state, "
-                f"{ram.get('mbps', 0) / 8:.1f} MB/s, {mib(ram['remaining'])} remaining"
+                detail(
+                    f"migration active, transferred {mib(ram['transferred'])} of {mib(ram['total'])} "
+                    f"VM-state, {ram.get('mbps', 0) / 8:.1f} MB/s, {mib(ram['remaining'])} remaining"
+                )
             )
             self._log.progress(1 - ram["remaining"] / ram["total"])
 
@@ -255,7 +258,7 @@ async def mirror_disks(
         change = {"id": _job(key), "type": "mirror", "copy-mode": "write-blocking"}
         with contextlib.suppress(QmpRefused):  # needs QEMU 8.2; otherwise the switchover sends the rest
             await monitor.execute("block-job-change", change)
-    log.line("all disks are in sync")
+    log.line(detail("all disks are in sync"))
 
 
 async def _catch_up(monitor: Monitor, keys: Collection[str], check_alive: CheckAlive, log: TaskLog) -> None:
@@ -320,7 +323,8 @@ def _report_disk_progress(
     ``previous`` is the previous result. Raises ``MigrationFailed`` after ``STALL_S`` without progress.
     """
     done, total = sum(job["offset"] for job in jobs), sum(job["len"] for job in jobs)
-    log.line(f"disks: transferred {mib(done)} of {mib(total)}")
+    log.line(detail(f"disks: transferred {mib(done)} of {mib(total)}"))
+    log.progress(done / (total or 1))
     if done != previous[0]:
         return done, time.monotonic()
     if time.monotonic() - previous[1] > STALL_S:

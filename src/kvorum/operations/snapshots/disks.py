@@ -15,6 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.interface import TaskLog
@@ -124,7 +125,7 @@ class Disks:
         The disks must not be open in any QEMU. Raises ``KvorumError``.
         """
         for kind, volume in self._volumes(disks):
-            log.line(f"rolling back to '{name}': '{volume}'")
+            log.line(detail(f"rolling back to '{name}': '{volume}'"))
             await Snapshots.of(kind).rollback(volume, name)
 
     async def delete(

@@ -19,6 +19,7 @@ from typing import Any
 
 from kvorum.core.guest_errors import GuestError, QmpLate
 from kvorum.core.plain_text import mib
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.qemu.qmp import Monitor
 
@@ -115,7 +116,9 @@ class MemorySaver:
         ram = answer.get("ram") or {}
         total, remaining, written = (int(ram.get(key, 0)) for key in ("total", "remaining", "transferred"))
         if total:
-            self._log.line(f"saving memory: {mib(written)} written, {mib(remaining)} of {mib(total)} to go")
+            self._log.line(
+                detail(f"saving memory: {mib(written)} written, {mib(remaining)} of {mib(total)} to go")
+            )
             self._log.progress(1 - remaining / total)
         return written
 

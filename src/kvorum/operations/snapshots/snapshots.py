@@ -26,6 +26,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
+from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -131,7 +132,7 @@ class Snapshots:
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
-            log.line(f"snapshot '{name}' of {config.label} is taken")
+            log.line(result(f"snapshot '{name}' of {config.label} is taken"))
 
     def _check_memory(self, config: VmConfig) -> None:
         """Raise ``GuestError`` if a snapshot with memory would have to leave out a device or a disk.
@@ -244,7 +245,7 @@ class Snapshots:
                     f"{config.label} is only partly rolled back to '{name}' and stays locked ({after.lock}); "
                     "the node tries again every minute"
                 )
-            log.line(f"{config.label} is rolled back to '{name}'")
+            log.line(result(f"{config.label} is rolled back to '{name}'"))
             if snapshot.memory is not None and snapshot.resumes_guest:
                 await self._resume_from_memory(self._registry.vm_config(vmid), snapshot, snapshot.memory, log)
             if snapshot.has_foreign_memory:
@@ -304,7 +305,12 @@ class Snapshots:
         starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=False))
         if warning := starter.emulation_warning(guest):
             log.line(warning)
-        log.line(f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})")
+        log.line(
+            result(
+                f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})",
+                shown=f"VM {config.vmid} is running again",
+            )
+        )
         await hooks.run_or_warn(self._storages, config, Phase.POST_START, log.line)
 
     # Deleting
@@ -338,7 +344,7 @@ class Snapshots:
                 self.finisher.needs_recovery.set()
                 await run_to_completion(warn_on_error(self._unlock(vmid), log))
                 raise
-            log.line(f"snapshot '{name}' of {config.label} is deleted")
+            log.line(result(f"snapshot '{name}' of {config.label} is deleted"))
 
     async def _delete(
         self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False

@@ -21,6 +21,7 @@ from dataclasses import dataclass, replace
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError, QmpRefused, RemovalRequested
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk, changes
 from kvorum.guests.config.changes import (
     ConfigChange,
@@ -177,7 +178,7 @@ class Changes:
                     await self._grow_running(guest, key, config.disks[key], new_size)
             elif guest is not None and names.is_lun(volume):  # the LUN may have grown on its server
                 await self._grow_running(guest, key, config.disks[key], new_size)
-            log_line(f"{key}: '{volume}' now has {render_size(new_size)}")
+            log_line(result(f"{key}: '{volume}' now has {render_size(new_size)}"))
             await self._registry.replace(config, replaced(config, volume, volume, new_size), who=who)
 
     async def _grow_running(self, guest: RunningGuest, key: str, disk: Disk, size_bytes: int) -> None:

@@ -35,6 +35,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
+from kvorum.core.task_lines import detail
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
@@ -551,7 +552,7 @@ class Unfinished:
                 if await self._storages.volumes.remove(
                     VolumeId.parse(name), releasing=_departure_holder(note)
                 ):
-                    task_log.line(f"{prefix}: removed '{name}'")
+                    task_log.line(detail(f"{prefix}: removed '{name}'"))
         except (KvorumError, TimeoutError) as error:
             if isinstance(error, VolumeNeeded) and error.is_kept:
                 if error.claims[0].type == FOREIGN_SNAPSHOT:  # nobody else will remove it
@@ -585,7 +586,7 @@ class Unfinished:
                 "the node tries again every minute"
             )
             return False
-        task_log.line(f"{prefix}: '{old}' is now '{new}'")
+        task_log.line(detail(f"{prefix}: '{old}' is now '{new}'"))
         return True
 
     async def _remove_configuration(self, vmid: int) -> bool:

@@ -14,6 +14,7 @@ from kvorum.backup.restore_test import clones
 from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests import firewall
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
@@ -127,7 +128,7 @@ async def clone_copy(
             )
         await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
     network = "" if as_itself else ", and no network card is connected"
-    log.line(f"{new.label} has the disks of {config.label} at {original.moment}{network}")
+    log.line(result(f"{new.label} has the disks of {config.label} at {original.moment}{network}"))
 
 
 def cloned(

@@ -10,6 +10,7 @@ import contextlib
 from typing import TypeAlias
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail, result
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
@@ -168,7 +169,9 @@ class Deletion:
             else:
                 for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
                     await self._last_states.delete(state, home, log)
-        log.line(f"deleted the copy '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
+        log.line(
+            result(f"deleted the copy '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
+        )
 
     async def _delete_from_replica(self, vmid: int, job: str, id: str, home: str) -> None:
         """``home`` is the primary's node at the time of the check."""
@@ -190,4 +193,4 @@ class Deletion:
         for done, (key, (name, _)) in enumerate(copy.volumes.items()):
             log.progress(done / len(copy.volumes))
             await self._storages.volumes.remove(VolumeId.parse(name))
-            log.line(f"{key}: deleted '{name}'")
+            log.line(detail(f"{key}: deleted '{name}'"))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
+from kvorum.core.task_lines import detail
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
@@ -155,7 +156,7 @@ def across_migration(
     own = {each.snapshot for each in there} | {each.name for each in expiring(config, job.id)}
     expired = own.intersection(times).difference(newest)
     for name in sorted(expired):
-        log.line(f"restore point '{name}' has expired, because job {job.id} keeps {job.points}")
+        log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.points}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
     wanted = [each for each in there if each.snapshot in newest]
@@ -251,7 +252,11 @@ async def expire(
             await disks.delete(await _quick(storages, snapshot.disks), snapshot.name, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
-            log.line(f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}")
+            log.line(
+                detail(
+                    f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}"
+                )
+            )
 
 
 async def _quick(storages: Storages, disks: Mapping[str, Disk]) -> dict[str, Disk]:

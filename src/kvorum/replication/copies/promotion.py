@@ -23,6 +23,7 @@ from dataclasses import dataclass
 import msgspec
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.guests import disk_ids
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
@@ -159,7 +160,7 @@ class Promoter:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
-        log.line(f"{after.label} uses {what} on node '{store.node}', as they were at {moment}")
+        log.line(result(f"{after.label} uses {what} on node '{store.node}', as they were at {moment}"))
         return record
 
     async def _prepare(

@@ -21,6 +21,7 @@ from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.reconciler import TICK_S, Reconciler, running, until
+from kvorum.core.task_lines import detail, prefixed, step
 from kvorum.core.waiting import until_first
 from kvorum.guests.registry import Registry, config_file
 from kvorum.operations.point_in_time import PointsInTime
@@ -41,6 +42,7 @@ from kvorum.replication.jobs.schedule import (
     TargetBack,
     Tick,
 )
+from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent, bitmap_prefix
 from kvorum.store import Edit, Store, edit_files
 
@@ -67,7 +69,7 @@ class JobLog:
     def line(self, text: str) -> None:
         """Add a line."""
         if len(self.lines) < MAX_LINES:
-            self.lines.append(f"{time.strftime('%F %T')} {text}")
+            self.lines.append(prefixed(time.strftime("%F %T "), text))
 
     def warn(self, text: str) -> None:
         """Add a warning."""
@@ -179,7 +181,11 @@ class Runner:
 
     def log(self, id: str) -> list[str]:
         """Returns the log lines of a job's last run."""
-        return self._logs[id].lines if id in self._logs else []
+        return [str(line) for line in self._logs[id].lines] if id in self._logs else []
+
+    def progress(self, id: str) -> Progress:
+        """Returns how far the job's latest run has got."""
+        return self._follower.progress(id)
 
     def enabled(self, id: str) -> Job:
         """Returns a job. Raises ``KvorumError`` if it is disabled, or if its guest is on another node."""
@@ -401,7 +407,7 @@ class Runner:
         if pause is not None:
             pause.wanted.set()
             await pause.ended.wait()
-        job_log.line(f"{id}: start replication job")
+        job_log.line(step(f"{id}: start replication job", shown=f"updating the replica of job {id}"))
         try:
             if not self._store.membership.quorate:
                 raise NoQuorum("cluster not ready - no quorum?")
@@ -412,7 +418,7 @@ class Runner:
             sent = await self._send(job, job_log)
             if sent.id:
                 self._warnings[id] = job_log.warnings
-            job_log.line(f"{id}: end replication job")
+            job_log.line(detail(f"{id}: end replication job"))
             ended = Ended(id, sync=sent.at)
         except GuestLocked as error:
             ended = Ended(id, error=str(error), busy=True)
@@ -422,7 +428,7 @@ class Runner:
             log.exception("replication job %s", id)
             ended = Ended(id, error=f"internal error: {describe_unexpected(error)}")
         if ended.error:
-            job_log.line(f"{id}: end replication job with error: {ended.error}")
+            job_log.line(detail(f"{id}: end replication job with error: {ended.error}"))
             before = self._state.jobs.get(id)
             if before is None or before.error != ended.error:
                 log.warning("replication job %s: %s", id, ended.error)

@@ -42,6 +42,7 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
 from kvorum.replication.methods.job_list import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
 from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.transfer.progress import reporting
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 
@@ -192,9 +193,10 @@ async def run(ctx: Context, p: NodeJob) -> Work:
     runner = ctx.service(Runner)
 
     async def work(log: TaskLog) -> None:
-        await runner.run(p.id, log.line, announced=True)
+        async with reporting(lambda: runner.progress(p.id), log):
+            await runner.run(p.id, log.line, announced=True)
 
-    return Work("replicate", p.id, work)
+    return Work("replicate", p.id, work, result=f"the replica of job {p.id} is up to date")
 
 
 @method(

@@ -38,6 +38,7 @@ from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import read_shared_storages
 from kvorum.replication.transfer.old_disks import keep_as_replica
+from kvorum.replication.transfer.progress import reporting
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
@@ -126,7 +127,8 @@ class ReplicaCopies(Copies):
 
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
         uses = self._manager.gate.use_count(job.vmid)
-        await self._run(job.id, log.line, extra=job.points > 1)
+        async with reporting(lambda: self._sender.progress[job.id], log):
+            await self._run(job.id, log.line, extra=job.points > 1)
         replica = await self._replica(job)
         if replica is None or (point := replica.newest) is None:
             return None

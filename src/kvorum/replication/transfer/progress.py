@@ -12,7 +12,8 @@ from kvorum.blocks import copier
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import Reconciler
+from kvorum.core.reconciler import Reconciler, running
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.replication.transfer.comparison import Comparison, all_blocks, packed_within
 from kvorum.replication.transfer.replica import Draft
@@ -20,6 +21,7 @@ from kvorum.replication.transfer.replica import Draft
 DRAFT_S = 5.0
 _DRAFT_CHARACTERS = 128 << 10
 _FIRST_ESTIMATE_S = 2.0
+_REPORT_S = 0.5
 _FIRST_LINE_S, _LAST_LINE_S = 5.0, 600.0
 
 
@@ -89,7 +91,7 @@ class Progress:
         async def step() -> float:
             nonlocal pause_s
             if (seconds := self.remaining_s(time.monotonic())) is not None:
-                log.line(f"{self.phase}, {time_left(seconds)}")
+                log.line(detail(f"{self.phase}, {time_left(seconds)}"))
                 pause_s = min(2 * pause_s, _LAST_LINE_S)
             return pause_s
 
@@ -131,3 +133,18 @@ def time_left(seconds: float) -> str:
     if seconds < 90:
         return f"about {seconds:.0f} s left"
     return f"about {seconds / 60:.0f} min left" if seconds < 5400 else f"about {seconds / 3600:.1f} h left"
+
+
+def reporting(
+    progress: Callable[[], Progress], log: TaskLog
+) -> contextlib.AbstractAsyncContextManager[object]:
+    """Pass the progress of a job's runs on to a task that waits for them, while the context is open."""
+    shown = progress().percent  # what an earlier run has left is no news
+
+    async def show() -> None:
+        nonlocal shown
+        if (percent := progress().percent) != shown:
+            shown = percent
+            log.progress(percent / 100)
+
+    return running(Reconciler("progress of a replication", show, every_s=_REPORT_S))

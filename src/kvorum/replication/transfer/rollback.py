@@ -23,6 +23,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
+from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import render_size
@@ -105,7 +106,7 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, log)
-        log.line(f"the disks of {config.label} are rolled back to restore point {id}")
+        log.line(result(f"the disks of {config.label} are rolled back to restore point {id}"))
         # Replicate at once, so that a failover would use the restored disks.
         try:
             await self._sender.run(job, log, keep_point=saved)

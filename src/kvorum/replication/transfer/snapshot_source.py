@@ -21,6 +21,7 @@ from kvorum.blocks.copier import Export
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests.configs import parse_config
 from kvorum.interface import TaskLog
 from kvorum.operations.migration import differences, history
@@ -231,7 +232,7 @@ class SnapshotSender:
             await self._change(done)
             what = f"'{plan.volume}'" if plan.key == KEPT else plan.key
             what += "" if step.state == PRESENT else f", snapshot '{step.state}'"
-            self._log.line(f"{what}: sent {(self.sent_bytes - before) / (1 << 20):.1f} MiB")
+            self._log.line(detail(f"{what}: sent {(self.sent_bytes - before) / (1 << 20):.1f} MiB"))
 
     async def _change(self, change: Change) -> object:
         return await self._link.call(self._job, "change", change=msgspec.json.encode(change).decode())

@@ -21,6 +21,7 @@ from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests import disk_ids
 from kvorum.guests.config import Disk as GuestDisk
 from kvorum.guests.config import GuestConfig
@@ -224,7 +225,7 @@ class Sender:
             await completing
         self._forget_removed_jobs()
         self._last_points[job.id, job.target] = epoch, point.id
-        log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
+        log.line(detail(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete"))
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
 
@@ -360,7 +361,7 @@ class Sender:
             mode = (
                 Send.DIFFERENCES if disk.is_estimate and key not in ready.fresh else _mode(ready, disk, base)
             )
-            log.line(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})")
+            log.line(detail(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})"))
         return extents
 
     async def _remainder(

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.blocks.block_set import BlockSet
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.reconciler import until
+from kvorum.core.task_lines import result
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.interface import TaskLog
 from kvorum.operations.point_in_time import PointDisk, PointInTime
@@ -140,7 +141,7 @@ class Verification:
             elif key in self.untracked:
                 self.log.line(f"{key}: each run compares all of it, because nothing records its changes")
             else:
-                self.log.line(f"{key}: no damage in {size / MIB:.1f} MiB")
+                self.log.line(result(f"{key}: no damage in {size / MIB:.1f} MiB"))
 
 
 def _is_settled(replica: Replica, sizes: Mapping[str, int]) -> bool:

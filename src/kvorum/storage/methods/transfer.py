@@ -7,6 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.core import task_lines
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
@@ -144,7 +145,7 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
             log.line(f"'{volume}' already exists with the same content")
         elif outcome is Outcome.REPLACED:
             log.line(f"replaced '{volume}'; a running VM keeps the old image until it restarts or migrates")
-        log.line("finished file import successfully")
+        log.line(task_lines.result("finished file import successfully"))
 
     return Work("imgcopy", p.storage, run)
 
@@ -199,7 +200,9 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
         if exists and p.checksum_algorithm:
             if not await has_checksum(path, p.checksum_algorithm, p.checksum or "", kind.access):
                 raise _taken(volume, " with another checksum")
-            log.line(f"'{volume}' already exists with this checksum, so nothing is downloaded")
+            log.line(
+                task_lines.result(f"'{volume}' already exists with this checksum, so nothing is downloaded")
+            )
             return
         log.line(f"downloading {redact_url(p.url)} to {path}")
         incoming = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
@@ -209,7 +212,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
         ):
             length = await room.guard(incoming.receive(chunks, p.compression or ""))
         await incoming.commit(p.checksum or "")
-        log.line(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes")
+        log.line(task_lines.result(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes"))
 
     return Work("download", p.storage, run)
 

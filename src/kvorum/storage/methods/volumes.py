@@ -11,6 +11,7 @@ from pydantic import Field
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.interface import (
     Boolean,
     Command,
@@ -269,7 +270,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
             async with storages.volumes.writing(new_volume, "a copy") as written:
                 to = written.as_target(is_zero=True)
                 await room.guard(operations.convert(image.path, image.format, to, progress=log.progress))
-        log.line(f"copied '{source}' to '{new_volume}'")
+        log.line(result(f"copied '{source}' to '{new_volume}'"))
 
     if target_storage.format(target) not in target_storage.capabilities.formats:
         raise StorageError(
@@ -313,7 +314,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
                     error.cause
                 ) from error
             raise
-        log.line(f"Removed volume '{volume}'" if existed else f"Volume '{volume}' does not exist")
+        log.line(result(f"Removed volume '{volume}'" if existed else f"Volume '{volume}' does not exist"))
         await reclaim(kind, log.line)
 
     return Work("imgdel", str(volume), run)

@@ -12,6 +12,7 @@ from kvorum.container.templates.catalogue import Catalogue
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import result
 from kvorum.interface import (
     ROOT,
     AllOf,
@@ -237,7 +238,7 @@ async def pull(ctx: Context, p: Pull) -> Work:
         ):
             length = await room.guard(incoming.receive(chunks))
         await incoming.commit("", check_replacing if p.replace else None)
-        log.line(f"stored the image as '{volume}': {length} bytes")
+        log.line(result(f"stored the image as '{volume}': {length} bytes"))
 
     return Work("ociregistrypull", p.storage, run)
 

@@ -9,6 +9,7 @@ from pydantic import Field
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.lxc_commands import LXC_FOLDER
 from kvorum.core.paths import Paths
+from kvorum.core.task_lines import result
 from kvorum.guests.gate import Kind
 from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, TaskLog, Where, Work, method
 from kvorum.lifecycle.manager import GuestManager
@@ -73,7 +74,7 @@ async def mount(ctx: Context, p: ContainerPath) -> Work:
     (upkeep := _upkeep(ctx, p)).check()
 
     async def run(log: TaskLog) -> None:
-        log.line(f"mounted CT {p.vmid} in '{await upkeep.mount(_link(ctx, p.vmid), log.line)}'")
+        log.line(result(f"mounted CT {p.vmid} in '{await upkeep.mount(_link(ctx, p.vmid), log.line)}'"))
 
     return Work("vzmount", str(p.vmid), run)
 

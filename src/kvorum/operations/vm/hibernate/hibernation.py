@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import DaemonLog, Urgency
+from kvorum.core.task_lines import detail, result
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine
@@ -118,7 +119,10 @@ class Hibernator:
                 raise
             await run_to_completion(self._finish_or_undo(vmid, log, committed=True))
             log.line(
-                f"VM {vmid} is suspended to disk: '{memory_settings['vmstate']}'; the next start resumes it"
+                result(
+                    f"VM {vmid} is suspended to disk: '{memory_settings['vmstate']}'; the next start "
+                    "resumes it"
+                )
             )
             if guest.record.needs_thaw:
                 log.warn(
@@ -141,7 +145,7 @@ class Hibernator:
             async with saved.given_to(guest) as path, saving(guest, log) as saver:
                 await saver.save_until_paused(path)
                 await saver.finish()
-        log.line(f"memory saved in {time.monotonic() - started_at:.1f} s")
+        log.line(detail(f"memory saved in {time.monotonic() - started_at:.1f} s"))
         return state_settings(saved.id, guest, config)
 
     async def wake(self, config: VmConfig, log_line: LogLine) -> None:
@@ -183,7 +187,11 @@ class Hibernator:
         if warning := self._manager.starter.emulation_warning(guest):
             log_line(warning)
         log_line(
-            f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, pid {guest.record.pid})"
+            result(
+                f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, "
+                f"pid {guest.record.pid})",
+                shown=f"VM {vmid} started",
+            )
         )
         await hooks.run_or_warn(self._storages, after, Phase.POST_START, log_line)
 

@@ -16,6 +16,7 @@ from kvorum.core import clock, durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError, StorageKind, Storages, names
@@ -86,7 +87,7 @@ class ImageBases:
             try:
                 async with self._turn(kind):
                     await self._storages.volumes.remove(volume)
-                log.line(f"removed '{volume}', which no VM needs")
+                log.line(detail(f"removed '{volume}', which no VM needs"))
             except VolumeNeeded as error:
                 log.line(f"keeping '{volume}', because {error.reasons}")
         return len(found)

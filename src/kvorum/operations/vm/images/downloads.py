@@ -26,6 +26,7 @@ from kvorum.core import durable
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.plain_text import visible
+from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
 from kvorum.operations.vm.images import releases
 from kvorum.operations.vm.images.catalogue import FILE, Image
@@ -186,7 +187,7 @@ class _Download:
         """Returns the newest version. Raises ``StorageError`` and ``OSError``."""
         release = await self._release()
         if old is not None and old.record.checksum == release.checksum:
-            self.log.line(f"the cached image '{old.record.file}' is still the newest")
+            self.log.line(detail(f"the cached image '{old.record.file}' is still the newest"))
             path, size_bytes = old.path, old.record.size_bytes
         else:
             path = self.folder / f"{release.checksum[:16]}.image"
@@ -256,7 +257,7 @@ class _Download:
                 f"'{redact_url(name)}' is not signed by the key '{key}', so Kvorum does not use it; try "
                 f"again, since the server may just be replacing it, or {correct}"
             ).because(ErrorCode.IMAGE_NOT_SIGNED, image=self.image.name)
-        self.log.line(f"the signature of '{redact_url(name)}' is good")
+        self.log.line(detail(f"the signature of '{redact_url(name)}' is good"))
 
     async def _get(self, release: Release, path: Path) -> int:
         """Download, check and unpack a release to ``path``. Returns the size that a guest sees."""

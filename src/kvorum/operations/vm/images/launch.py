@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail, result
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -120,7 +121,7 @@ class Launcher:
             await registry.edit(
                 vmid, settings, frozenset({"lock"}), who=launch.who, passwords=launch.passwords
             )
-        log.line(f"created VM {vmid} ({settings['name']}) from {image.title}")
+        log.line(result(f"created VM {vmid} ({settings['name']}) from {image.title}"))
 
     async def _system_disk(
         self, launch: Launch, cached: Cached, creator: VolumeCreator, operation: VolumeOperation, log: TaskLog
@@ -149,7 +150,9 @@ class Launcher:
                 await GuestDisks.of(kind).grow(volume, size_bytes)
         if not kind.capabilities.files:  # a device has whole extents
             size_bytes = await kind.size(volume)
-        log.line(f"{key}: {'linked clone' if is_linked else 'copy'} '{volume}', {render_size(size_bytes)}")
+        log.line(
+            detail(f"{key}: {'linked clone' if is_linked else 'copy'} '{volume}', {render_size(size_bytes)}")
+        )
         return wanted.with_volume(volume, size_bytes)
 
     async def _bring_up(self, launch: Launch, log: TaskLog) -> None:
@@ -165,7 +168,7 @@ class Launcher:
             return
         log.progress(1.0, "start")
         await power.start(self._manager, vmid, launch.who, log)
-        log.line(f"VM {vmid} is running")
+        log.line(detail(f"VM {vmid} is running"))
         config = IpConfig.parse(settings.get("ipconfig0", "ip=dhcp"))
         if fixed := next((text.partition("/")[0] for text in (config.ip, config.ip6) if "/" in text), ""):
             self._report(launch, fixed, "will have the address {} when it has booted", log)
@@ -205,4 +208,4 @@ class Launcher:
             user = launch.settings.get("ciuser", "its user")
             log.line(f"cloud images take no password over SSH, so log in on the console, as {user}")
         self.reached.append(Reached(launch.vmid, launch.who, address, way))
-        log.line(f"VM {launch.vmid} {sentence.format(address)}{f': {way}' if way else ''}")
+        log.line(result(f"VM {launch.vmid} {sentence.format(address)}{f': {way}' if way else ''}"))

@@ -20,6 +20,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
+from kvorum.core.task_lines import detail
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
@@ -189,7 +190,7 @@ class _Copy:
         async def keep(done: int) -> None:
             position = {"done": 0, "read": done} if by_files else {"done": done}
             await self._note(target.slot, msgspec.structs.replace(part, **position))
-            self._log.line(f"{target.key}: {done >> 20} of {sizes[number] >> 20} MiB")
+            self._log.line(detail(f"{target.key}: {done >> 20} of {sizes[number] >> 20} MiB"))
             progress(done)
 
         transfer = Transfer(

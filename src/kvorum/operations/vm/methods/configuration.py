@@ -149,7 +149,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         if p.start:
             await power.start(manager, p.vmid, who, log)
 
-    return Work("qmcreate", str(p.vmid), run)
+    return Work("qmcreate", str(p.vmid), run, result=f"VM {p.vmid} is created")
 
 
 async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work:

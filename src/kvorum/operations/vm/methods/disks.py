@@ -7,6 +7,7 @@ from typing import Literal
 from pydantic import Field
 
 from kvorum.core.errors import ParameterError
+from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.config.devices import BUSES
@@ -284,7 +285,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
             # The drive's former volume becomes unused if it belongs to the guest.
             changed = config.changed({key: str(disk), **order}, frozenset())
             await manager.registry.replace(config, changed, who=who)
-        log.line(f"{key}: successfully imported disk '{volume}'")
+        log.line(result(f"{key}: successfully imported disk '{volume}'"))
         if notice:
             log.line(notice)
         if target_key and running:

@@ -9,6 +9,7 @@ import os
 from pathlib import Path
 
 from kvorum.core.current_task import current_log
+from kvorum.core.task_lines import detail
 from kvorum.storage.errors import StorageError
 
 _STEP_BYTES = 256 << 20
@@ -29,7 +30,7 @@ async def erase(path: Path, size_bytes: int) -> None:
             done = min(offset + _STEP_BYTES, size_bytes)
             log.progress(done / size_bytes, f"erasing {path.name}")
             if 10 * done // size_bytes > 10 * offset // size_bytes:
-                log.line(f"erasing {path.name}: {100 * done // size_bytes} %")
+                log.line(detail(f"erasing {path.name}: {100 * done // size_bytes} %"))
 
 
 def is_blank(path: Path) -> bool:
