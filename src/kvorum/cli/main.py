@@ -83,7 +83,18 @@ def _usage_after(program: str, command_name: str) -> str:
     table = Table.load()
     if command_name in table.names(program):
         return usage.synopsis(table.entry(program, command_name)) + "\n"
-    return usage.program_help(table, program, f"{command_name} " if command_name else "")
+    if command_name:
+        return usage.program_help(table, program, f"{command_name} ")
+    return _overview(table, program, sys.stderr)
+
+
+def _overview(table: Table, program: str, stream: TextIO) -> str:
+    """Returns a program's list of commands. A terminal gets the everyday ones first."""
+    from kvorum.cli import everyday
+
+    if stream.isatty() and program in everyday.COMMANDS:
+        return everyday.overview(table, program)
+    return usage.program_help(table, program)
 
 
 class _Run:
@@ -130,7 +141,6 @@ class _Run:
             self._print_usage(USAGE)
             return 0
         table = Table.load()
-        text = usage.program_help(table, self._program, verbose=verbose)
         if words:
             try:
                 text = usage.command_help(table.find(self._program, words)[0])
@@ -138,6 +148,10 @@ class _Run:
                 if not failure.command:
                     raise
                 text = usage.program_help(table, self._program, f"{failure.command} ", verbose=verbose)
+        elif verbose:
+            text = usage.program_help(table, self._program, verbose=True)
+        else:
+            text = _overview(table, self._program, sys.stdout)
         self._print_usage(text)
         return 0
 
