@@ -21,7 +21,6 @@ async def shown(cluster: ThreeNodes, task: Task) -> list[str]:
         if isinstance(event, LogLine):
             screen.line(event.text, *(event.mark or Mark()))
     screen.end(task.status)
-    print(stream.getvalue())
     return stream.getvalue().splitlines()
 
 

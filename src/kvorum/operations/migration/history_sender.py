@@ -152,7 +152,7 @@ class HistorySender:
         """Carry out a step. ``live`` is the running guest's export of the state."""
         volume, socket = VolumeId.parse(disk.volid), folder / "nbd"
         what = f"'{volume}'" if step.state == PRESENT else f"snapshot '{step.state}' of '{volume}'"
-        self._log.line(f"copying {what}")
+        self._log.line(detail(f"copying {what}"))
         nodes = {"target": _target_node(answer, disk.key)}
         names = {} if step.base == EMPTY else {"old": step.base}
         names |= {} if live else {"new": step.state}
