@@ -48,6 +48,8 @@ _FILES_OR_VOLUMES = {
     ("qmrestore", "archive"),
 }
 """Parameters whose value is the path of a file or the id of a volume (``STORAGE:NAME``)."""
+_GUEST = re.compile(r"[0-9]+(:.+)?")
+"""A source of ``qm extract`` that names a guest."""
 _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 
 
@@ -75,7 +77,10 @@ def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> di
         elif (program, name) in _FILES:
             result[name] = _absolute(value)
         elif (program, name) in _FILES_OR_VOLUMES:
-            result[name] = _file_or_volume(value)
+            is_guest = (
+                (program, name) == ("qm", "archive") and "vmid" not in parameters and _GUEST.fullmatch(value)
+            )
+            result[name] = value if is_guest else _file_or_volume(value)
         elif program == "qm" and "import-from=" in value:
             result[name] = _IMPORT.sub(lambda m: f"import-from={_file_or_volume(m['source'])}", value)
     return result

@@ -90,6 +90,8 @@ class ErrorCode(Enum):
     NODE_OFFLINE = "The target node is offline.", "node"
     DAEMON_DOWN = ("pvedaemon does not answer on the node.",)
     PACKAGE_MISSING = "The node lacks a Debian package.", "package"
+    FILE_READER_MISSING = "The node needs libguestfs to read a VM's files.", "node"
+    FILES_OPENING = ("The files of a backup, snapshot or copy are still being opened. Ask again.",)
     TASK_INTERRUPTED = ("pvedaemon ended while the task was running.",)
 
     # Notifications

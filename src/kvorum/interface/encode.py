@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import PurePath
@@ -72,6 +72,17 @@ class Download(Generic[T]):
     name: str
     """The file name for the client's browser."""
     data: T | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Streamed:
+    """A result that sends a file while it is being made. ``pieces`` may raise ``KvorumError``."""
+
+    name: str
+    size: int | None
+    pieces: AsyncIterator[bytes]
+    close: Callable[[], None]
+    """The server calls this in any case, also if the client has left."""
 
 
 @dataclass(frozen=True, slots=True)

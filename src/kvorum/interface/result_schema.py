@@ -19,7 +19,7 @@ import msgspec
 from pydantic import BaseModel
 
 from kvorum.interface.declare import Work
-from kvorum.interface.encode import Download, Encoded, Page, ViewerFile
+from kvorum.interface.encode import Download, Encoded, Page, Streamed, ViewerFile
 
 Schema = dict[str, Any]
 
@@ -118,7 +118,7 @@ def result_schema(result: Any) -> Schema:
     if typing.is_typeddict(result):
         return _typed_dict(result)
     kind = origin or result
-    if not isinstance(kind, type):
+    if not isinstance(kind, type) or kind is Streamed:
         return {}
     return _class(kind, parts)
 
@@ -130,7 +130,7 @@ def is_page(result: Any) -> bool:
 
 def is_download(result: Any) -> bool:
     """Returns whether the answer may be a file instead of JSON."""
-    return any((typing.get_origin(part) or part) is Download for part in _alternatives(result))
+    return any((typing.get_origin(part) or part) in (Download, Streamed) for part in _alternatives(result))
 
 
 def is_picture(result: Any) -> bool:

@@ -29,6 +29,7 @@ from kvorum.interface import (
     Pairs,
     Route,
     Router,
+    Streamed,
     Trait,
     WebSocketHandler,
     read_form,
@@ -215,6 +216,8 @@ class Api:
                 body=await request.read() or None,
                 raw_path=f"{PREFIX}{response_format}{other.path}{mark}{query}" if other.path else "",
             )  # fmt: skip
+        if isinstance(answer.result, Streamed):
+            return await replies.streamed(request, answer.result)
         return replies.result(answer.result, response_format, answer.warnings)
 
     async def _forward_token_request(

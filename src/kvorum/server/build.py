@@ -208,7 +208,7 @@ def build(
         "guests": guests_service.running(manager, host),
         "notifications": notifications,
         "replication": components.running("replication"),
-        "backup": components.running("backups", "restores", "twins"),
+        "backup": components.running("backups", "restores", "twins", "single_files"),
         "cluster": cluster.part,
         "ha": together(ha_service.watching(get(NodeShutdown), history), components.running("ha")),
         "node": node.part,

@@ -168,6 +168,19 @@ def twins(base: Base) -> Part:
     return owed.running()
 
 
+@component("file_restore", records=["{run}/files", "{state}/scratch/files"], needs=["views"])
+def single_files(base: Base) -> Part:
+    from kvorum.container.volumes.views import Views
+    from kvorum.file_restore.readers import Readers
+    from kvorum.file_restore.sessions import Sessions
+
+    run, state = base.paths.run, base.paths.state
+    readers = Readers(run / "files", state / "scratch" / "files", state / "guestfs", base.services.get(Views))
+    readers.remove_leftovers()
+    base.participants.append(sessions := base.services.add(Sessions, Sessions(readers)))
+    return sessions.running()
+
+
 @component("ha.outlook", "ha.status.rescues", "replication.jobs.freshness_reader")
 def forecast(base: Base) -> None:
     from kvorum.ha.outlook.prospects import Prospects

@@ -53,6 +53,8 @@ must not be repeated.
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006
 
+_FOR_FILES = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S, connect=CONNECT_TIMEOUT_S, sock_read=7200)
+"""A restore of single files may have to read through a whole archive before its next byte."""
 _MAX_BUFFERED_BYTES = 256 << 10
 """An answer up to this size is forwarded in one piece."""
 
@@ -284,6 +286,7 @@ async def _relay(
             headers=_end_to_end(request.headers, extra_headers),
             data=body if body is not None else request.content if request.body_exists else None,
             allow_redirects=False,
+            timeout=_FOR_FILES if "/file-restore/" in request.path else session.timeout,
             ssl=ssl,
             server_hostname=server_hostname,
         ) as upstream,

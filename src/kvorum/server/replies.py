@@ -10,13 +10,14 @@ import secrets
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from aiohttp import web
 from multidict import CIMultiDict
 
 from kvorum.core.error_codes import ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Download, ViewerFile, success, to_json
+from kvorum.interface import Download, Streamed, ViewerFile, success, to_json
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +110,35 @@ def _file(download: Download[object]) -> web.FileResponse:
     disposition = "inline" if download.content_type.startswith("image/") else "attachment"
     headers["Content-Disposition"] = f'{disposition}; filename="{_safe_filename(download.name)}"'
     return web.FileResponse(Path(download.path), headers=headers)
+
+
+async def streamed(request: web.BaseRequest, file: Streamed) -> web.StreamResponse:
+    """Send a file at the client's pace. An error before its first byte is raised as usual."""
+    headers, plain_name = _HEADERS.copy(), _safe_filename(file.name.encode("ascii", "replace").decode())
+    headers["Content-Type"] = "application/octet-stream"  # a browser must never show a guest's file
+    headers["Content-Disposition"] = (
+        f"attachment; filename=\"{plain_name}\"; filename*=UTF-8''{quote(file.name, safe='')}"
+    )
+    response = web.StreamResponse(headers=headers)
+    response.content_length = file.size
+    try:
+        async for piece in file.pieces:
+            if request.transport is None or request.transport.is_closing():
+                break
+            if piece:
+                await response.prepare(request)
+                await response.write(piece)
+    except KvorumError as error:
+        if not response.prepared:
+            raise
+        log.warning("the download of '%s' has failed: %s", file.name, error)
+        if request.transport is not None:
+            request.transport.abort()  # shows the client that the file is incomplete
+    except ConnectionError:
+        pass  # the client has left
+    finally:
+        file.close()
+    return response
 
 
 def failure(error: KvorumError, response_format: str) -> web.Response:

@@ -17,6 +17,7 @@ from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.storage import identities, opened
 from kvorum.storage.activation import Activation
+from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import Claimant, frozen
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
@@ -72,7 +73,8 @@ class Storages:
             paths.guests_run, lambda path: file.text if (file := store.read(path)) else "", store.names,
             partial(guest_devices.attached, store),
         )  # fmt: skip
-        self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
+        readers = BackupReaders(store, self._is_shared)
+        self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants, readers)
         self.space = Space(lambda: store.node, self.status)
         self._release_probe = Probe("the mounts", self._release)
         self._in_test: list[StorageEntry] = []

@@ -24,6 +24,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Signal
 from kvorum.storage import names
+from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded, frozen
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import operations, reflink
@@ -56,7 +57,9 @@ class Volumes:
         is_shared: Callable[[str], bool],
         opened: OpenVolumes,
         claimants: Sequence[Claimant],
+        backup_readers: BackupReaders,
     ) -> None:
+        self.backup_readers = backup_readers
         self._storage = storage
         self._is_shared = is_shared
         self.opened = opened
@@ -271,9 +274,20 @@ class Volumes:
     # Removing
 
     async def check_unneeded(self, volume: VolumeId, *, releasing: str = "", insist: bool = False) -> None:
-        """Raise ``VolumeNeeded`` if ``remove`` would refuse these arguments. Only disks have claims."""
+        """Raise ``VolumeNeeded`` if ``remove`` would refuse these arguments."""
         self.check_unfrozen(volume, "removed")
         if names.content(volume) != "images":
+            if node := self.backup_readers.node_of(volume, only_busy=True):
+                reason, remedy = f"node '{node}' is reading files from it", "try again afterwards"
+                claim = Claim(
+                    name=str(volume),
+                    type=OPEN,
+                    holder=node,
+                    reason=reason,
+                    remedy=remedy,
+                    strength=Strength.USES,
+                )
+                raise VolumeNeeded(volume, [claim])
             return
         claims = [
             claim

@@ -281,6 +281,8 @@ async def test_a_backup_server_gets_blocks(cluster: ThreeNodes, tmp_path: Path) 
     with backup_server(tmp_path / "server") as server:
         await cluster.call("POST", "/storage", server.settings(username=USER, password=PASSWORD))
         await blocks_restore(cluster, "pbs", "backup/ct/200/")
+        rows = await cluster.call("GET", "/kvorum/file-restore/list", {"archive": 200, "path": "/srv"})
+        assert ("data", 3) in [(row["text"], row.get("size")) for row in rows]
 
 
 @needs_restic

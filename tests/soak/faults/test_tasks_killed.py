@@ -535,6 +535,7 @@ NOT_KILLED = {
         ),
         "its only change is one transaction at its end; test_acme_orders.py stops an order",
     ),
+    "POST /kvorum/nodes/{node}/file-restore/install": "apt runs in a unit of its own",
     "POST /kvorum/nodes/{node}/extract-files": "it copies files, like cp; its mounts end with the daemon",
     "POST /nodes/{node}/lxc": "a crash in tests/system/guests/container/test_configuration.py",
     "DELETE /nodes/{node}/lxc/{vmid}": "the same task as for a VM, which is killed",

@@ -36,6 +36,8 @@ OUT_OF_REACH = re.compile(
     r"|/kvorum/move-in/confirm"
     # A container's snapshot needs a real volume. test_containers_move.py reads one.
     r"|.*/lxc/{vmid}/snapshot/.*"
+    # These need a file system. test_single_files.py calls them.
+    r"|.*/file-restore/.*"
     # test_firewall_api.py makes these checks with the firewall's objects.
     r"|.*/firewall/(rules|aliases|ipset|groups)/.*"
     # These need a guest with an agent, or answer with something other than JSON.

@@ -1912,6 +1912,17 @@ export interface Answers {
   };
   "POST /kvorum/copies/{}/clone": { data: string };
   "POST /kvorum/copies/{}/recover": { data: string };
+  "GET /kvorum/file-restore": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/file-restore/list": {
+    data: Array<{
+      filepath: string;
+      text: string;
+      type: "f" | "d" | "l" | "v";
+      leaf: 0 | 1;
+      size?: number;
+      mtime?: number;
+    }>;
+  };
   "GET /kvorum/firewall": { data: Array<{ name: string; subdir: string }> };
   "DELETE /kvorum/firewall/trial": { data: null };
   "GET /kvorum/firewall/trial": { data: { user: string; seconds: number } | null };
@@ -2025,6 +2036,18 @@ export interface Answers {
   "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/copies/{}/recover": { data: string };
   "POST /kvorum/nodes/{}/extract-files": { data: string };
+  "GET /kvorum/nodes/{}/file-restore": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/file-restore/install": { data: string };
+  "GET /kvorum/nodes/{}/file-restore/list": {
+    data: Array<{
+      filepath: string;
+      text: string;
+      type: "f" | "d" | "l" | "v";
+      leaf: 0 | 1;
+      size?: number;
+      mtime?: number;
+    }>;
+  };
   "GET /kvorum/nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/firewall/compiled": { data: string };
   "GET /kvorum/nodes/{}/firewall/explain": {
@@ -3683,6 +3706,17 @@ export interface Answers {
   "POST /nodes/{}/storage/{}/content/{}": { data: string };
   "PUT /nodes/{}/storage/{}/content/{}": { data: null };
   "POST /nodes/{}/storage/{}/download-url": { data: string };
+  "GET /nodes/{}/storage/{}/file-restore": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/storage/{}/file-restore/list": {
+    data: Array<{
+      filepath: string;
+      text: string;
+      type: "f" | "d" | "l" | "v";
+      leaf: 0 | 1;
+      size?: number;
+      mtime?: number;
+    }>;
+  };
   "GET /nodes/{}/storage/{}/import-metadata": {
     data: {
       type: string;

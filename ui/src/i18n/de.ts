@@ -500,7 +500,8 @@ export const de: Dictionary = {
     types: {
       vzcreate: "Container {id} erstellen",
       vzrestore: "Container {id} wiederherstellen",
-      vzextract: "Dateien aus einer Sicherung holen",
+      vzextract: "Dateien zurückholen",
+      installreader: "libguestfs installieren",
       vzstart: "Container {id} starten",
       vzstop: "Container {id} stoppen",
       vzshutdown: "Container {id} herunterfahren",

@@ -50,6 +50,8 @@ export const deErrors: ErrorText = {
     "daemon-down":
       "Der Dienst pvedaemon des Knotens antwortet nicht. Falls er gerade neu startet, versuchen Sie es gleich noch einmal.",
     "package-missing": "Auf dem Knoten fehlt das Debian-Paket {package}. Installieren Sie es dort.",
+    "file-reader-missing": "Knoten {node} braucht das Paket libguestfs, um die Dateien einer VM zu lesen.",
+    "files-opening": "Die Dateien werden noch geöffnet. Versuchen Sie es gleich noch einmal.",
     "task-interrupted":
       "Der Task wurde unterbrochen, weil der Knoten oder sein Dienst pvedaemon neu gestartet ist.",
     "join-has-guests":

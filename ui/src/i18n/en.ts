@@ -481,7 +481,8 @@ export const en = {
     types: {
       vzcreate: "Create container",
       vzrestore: "Restore container",
-      vzextract: "Extract files from a backup",
+      vzextract: "Extract files",
+      installreader: "Install libguestfs",
       vzstart: "Start container",
       vzstop: "Stop container",
       vzshutdown: "Shut down container",

@@ -39,6 +39,8 @@ export const enErrors = {
     "daemon-down":
       "The node's service pvedaemon does not answer. If it is restarting, try again in a moment.",
     "package-missing": "The node lacks the Debian package {package}. Install it there.",
+    "file-reader-missing": "Node {node} needs the package libguestfs to read the files of a VM.",
+    "files-opening": "The files are still being opened. Try again in a moment.",
     "task-interrupted": "The task was interrupted, because the node or its service pvedaemon restarted.",
     "join-has-guests":
       "This node has guests: {guests}. Select “Keep this node's guests and storages” to take them along.",

@@ -68,7 +68,7 @@ def _is_plain(file: BinaryIO) -> bool:
 class ArchiveWindows:
     """An archive that is open for reading arbitrary ranges of its disks. It is thread-safe."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, cached_windows: int = 0) -> None:
         """Open the archive and locate its extents. Raises ``BackupError`` if it allows no random access."""
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -78,6 +78,7 @@ class ArchiveWindows:
             raise
         self._pool = ThreadPoolExecutor(2, "windows")
         self._lock = Lock()
+        self._max_cached = cached_windows or _MAX_CACHED_WINDOWS
         self._windows: OrderedDict[int, Future[_Window]] = OrderedDict()
 
     def close(self) -> None:
@@ -135,7 +136,7 @@ class ArchiveWindows:
                 if index not in self._windows and index < len(self._starts) - 2:
                     self._windows[index] = self._pool.submit(self._unpack, index)
             self._windows.move_to_end(number)
-            while len(self._windows) > _MAX_CACHED_WINDOWS:
+            while len(self._windows) > self._max_cached:
                 self._windows.popitem(last=False)
             future = self._windows[number]
         return future.result()

@@ -70,13 +70,13 @@ class RestoreWork(Restoring):
         return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
 
 
-async def find_archive(ctx: Context, archive: str) -> Archive:
+async def find_archive(ctx: Context, archive: str, parameter: str = "archive") -> Archive:
     """Returns the path of a backup's file, or the backup's snapshot.
 
     First checks that the caller may read the backup, and activates its storage. Raises ``PermissionDenied``
     and ``KvorumError``.
     """
-    found = await locate_archive(ctx, archive)
+    found = await locate_archive(ctx, archive, parameter)
     if isinstance(found, Path):
         return str(found)
     kind = ctx.service(Storages).of(found)

@@ -160,6 +160,9 @@ class GuestBackups:
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
         for backup in prune.mark_backups((each for each in volumes if not each.earlier), options.rules):
             if (backup.type, backup.vmid, backup.mark) == (type.api, vmid, "remove"):
+                if self._storages.volumes.backup_readers.node_of(VolumeId.parse(backup.volid)):
+                    log.line(f"keeping backup '{backup.volid}' for now, because its files are being read")
+                    continue
                 log.line(f"removing backup '{backup.volid}'")
                 try:
                     await self._storages.volumes.remove(VolumeId.parse(backup.volid))

@@ -39,7 +39,7 @@ class ArchivedDisk(nbd_server.ReadOnlyDisk):
 def serve(job: Serve, path: str, report: SendReport) -> Serving:
     """Serve the archive's disks until the process is ended. Raises ``BackupError``."""
     with named_errors(path):
-        archive = ArchiveWindows(Path(path))
+        archive = ArchiveWindows(Path(path), job.cached_pieces)
     disks = {device.name: ArchivedDisk(archive, device) for device in archive.header.devices}
     return serve_disks(job, disks, report)
 

@@ -56,6 +56,7 @@ _PRINTERS = {
     "ha-manager add": "plain:nothing",
     "ha-manager crm-command migrate": "ha:move",
     "ha-manager crm-command relocate": "ha:move",
+    "files": "files:listing",
     "firewall status": "firewall:status",
     "link status": "links:status",
     "permissions": "access:permissions",

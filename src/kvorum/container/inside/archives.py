@@ -249,7 +249,7 @@ def _paced(source: int, pace: Callable[[int], None] | None) -> Iterator[int]:
 
 def decompressing(start: bytes, processor_s: int, what: str) -> list[str]:
     """Returns the command that turns data with this beginning into a tar stream. ``what`` begins an error."""
-    return _sandboxed(_decompressor(start) or ("coreutils", "cat"), processor_s, what)
+    return _sandboxed(decompressor_of(start) or ("coreutils", "cat"), processor_s, what)
 
 
 def _sandboxed(decompressor: Sequence[str], processor_s: int, what: str) -> list[str]:
@@ -278,7 +278,7 @@ async def _opened(archive: Path, what: str) -> AsyncIterator[_Input]:
     except OSError as error:
         raise GuestError(f"{what}: {error.strerror}") from None
     try:
-        yield _Input(descriptor, size_bytes, _decompressor(start), partial(_position, descriptor))
+        yield _Input(descriptor, size_bytes, decompressor_of(start), partial(_position, descriptor))
     finally:
         os.close(descriptor)
 
@@ -308,14 +308,15 @@ async def _streamed(archive: Stream, what: str) -> AsyncIterator[_Input]:
 
     threading.Thread(target=feed, name="restore", daemon=True).start()
     try:
-        yield _Input(output, archive.size_bytes, _decompressor(start), lambda: position)
+        yield _Input(output, archive.size_bytes, decompressor_of(start), lambda: position)
     finally:
         os.close(output)
     if failures:
         raise GuestError(f"{what}: {failures[0].strerror}")
 
 
-def _decompressor(start: bytes) -> Sequence[str]:
+def decompressor_of(start: bytes) -> Sequence[str]:
+    """Returns the package and the command that decompress data with this beginning, or nothing."""
     return next((command for magic, command in _DECOMPRESSORS.items() if start.startswith(magic)), ())
 
 

@@ -1,4 +1,4 @@
-"""Installs the packages that a new storage needs.
+"""Installs the packages that a new storage or another feature needs.
 
 apt runs in a unit of its own. So a stopped task or a restart of pvedaemon leaves no package half installed.
 """
@@ -92,11 +92,10 @@ class Packages:
 
     async def install(self, type: StorageType, proxy: str, log: Log) -> None:
         """Install the programs for a type of storage. Raises ``KvorumError``."""
-        log.line("refreshing the lists of packages")
-        await self._apt(["update"], proxy, log)  # the installation says if it can't do without new lists
         if type == "lvmthin":
-            await self._install(["lvm2", "thin-provisioning-tools"], proxy, log)
+            await self.install_named(["lvm2", "thin-provisioning-tools"], proxy, log)
             return
+        await self._refresh(proxy, log)
         added = await self._add_contrib(log)
         try:
             if added:
@@ -106,6 +105,15 @@ class Packages:
             if added:
                 await durable.in_thread(durable.remove, self.apt.root / CONTRIB)
             raise
+
+    async def install_named(self, names: Sequence[str], proxy: str, log: Log) -> None:
+        """Install packages from the node's repositories. Raises ``KvorumError``."""
+        await self._refresh(proxy, log)
+        await self._install(names, proxy, log)
+
+    async def _refresh(self, proxy: str, log: Log) -> None:
+        log.line("refreshing the lists of packages")
+        await self._apt(["update"], proxy, log)  # the installation says if it can't do without new lists
 
     async def load_zfs(self, log: Log) -> None:
         """Load the kernel's module if needed, and limit its cache. Raises ``KvorumError``."""

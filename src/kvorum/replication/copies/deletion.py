@@ -143,7 +143,7 @@ class Deletion:
             raise ReplicationError(
                 f"{self._manager.label(vmid)} is locked ({lock}) and may need this copy; try again afterwards"
             )
-        if self._receiver.replicas.is_held(target.job):
+        if not await self._receiver.replicas.release(target.job):
             raise ReplicationError(
                 f"a restore point of {self._manager.label(vmid)} is being read; try again afterwards"
             )

@@ -58,7 +58,7 @@ class DiskNames:
             if key == TPM and self._storages.of(volume).format(volume) != "raw":
                 continue  # the guest gets a raw copy instead
             try:
-                if self._replicas.is_held(job):
+                if not await self._replicas.release(job, is_urgent=True):
                     raise ReplicationError("one of its restore points is being read")
                 kind, stamp = self._storages.of(volume), point.stamps.get(key)
                 name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)

@@ -11,7 +11,7 @@ import contextlib
 import itertools
 import secrets
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -31,6 +31,8 @@ from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import names
 from kvorum.storage.errors import NotADiskImage
 
+GiveWay = Callable[[bool], Awaitable[None]]
+"""Ends a reader: in any case if the argument is true, and otherwise if it is idle."""
 ASIDE = 900
 """The lowest job number for a replica that is set aside."""
 
@@ -68,6 +70,7 @@ class Replicas:
         """The jobs whose storages did not answer ``watch``."""
         self._expired: dict[str, tuple[Point, ...]] = {}
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
+        self._yielding: list[tuple[str, GiveWay | None]] = []
         self._readers: Counter[tuple[str, str]] = Counter()
         """Maps (job id, restore point id) to the number of operations that are reading the restore point."""
         self._known = set[str]()
@@ -414,13 +417,22 @@ class Replicas:
         return replica, point
 
     @contextlib.contextmanager
-    def holding(self, job: str, id: str) -> Iterator[None]:
-        """Prevent a restore point from expiring while the context is open."""
+    def holding(self, job: str, id: str, give_way: GiveWay | None = None) -> Iterator[None]:
+        """Prevent a restore point from expiring while the context is open. ``release`` calls ``give_way``."""
         self._readers[job, id] += 1
+        self._yielding.append((job, give_way))
         try:
             yield
         finally:
+            self._yielding.remove((job, give_way))
             self._readers -= Counter([(job, id)])  # unlike '-= 1', this drops the key at zero
+
+    async def release(self, job: str, *, is_urgent: bool = False) -> bool:
+        """Ask a job's readers to give way, and return whether none is left."""
+        for held, give_way in tuple(self._yielding):
+            if held == job and give_way is not None:
+                await give_way(is_urgent)
+        return not self.is_held(job)
 
     def is_held(self, job: str) -> bool:
         """Returns whether a restore point of a job is being read."""
@@ -646,7 +658,7 @@ class Replicas:
 
         Raises ``KvorumError``. A failed call can be repeated.
         """
-        if self.is_held(job):
+        if not await self.release(job):
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
         replica = await self.current(job)
         if replica is not None:

@@ -84,12 +84,15 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     if not may_prune_guest:
         ctx.require(acl_path, "Datastore.Allocate")
     rules = _rules(ctx, p)
-    kind = ctx.service(Storages).get(p.storage)
+    kind, readers = ctx.service(Storages).get(p.storage), ctx.service(Storages).volumes.backup_readers
 
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
         for backup in await _marked_backups(ctx, p, rules, rights.BACKUP):
+            if backup.mark == "remove" and readers.node_of(VolumeId.parse(backup.volid)):
+                log.line(f"{'keep':<9} {backup.volid} (its files are being read)")
+                continue
             log.line(f"{backup.mark:<9} {backup.volid}")
             if backup.mark != "remove":
                 continue

@@ -1,0 +1,1 @@
+"""The API methods for single files."""

@@ -1,0 +1,97 @@
+"""Tests how long a source stays open, and how a download ends."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+import aiohttp
+import pytest
+from aiohttp.test_utils import RawTestServer
+from driven_clock import elapse, settle
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
+from kvorum.file_restore.reader.protocol import Answer
+from kvorum.file_restore.sessions import IDLE_S, MAX_SESSIONS, Sessions
+from kvorum.file_restore.sources import Name, Source
+from kvorum.interface import Streamed
+from kvorum.server import replies
+
+
+@dataclass(frozen=True)
+class Counted(Source):
+    events: list[str] = field(default_factory=list)
+    delay: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    async def open(self, stack, readers, give_way):
+        self.events.append("open")
+        stack.callback(self.events.append, "close")
+        async with self.delay:
+            return self
+
+    async def ask(self, request):
+        return Answer()
+
+
+@pytest.fixture
+async def sessions():
+    async with (made := Sessions(None)).running():
+        yield made
+
+
+async def test_a_source_opens_once_and_closes_when_nobody_asks(sessions: Sessions) -> None:
+    source = Counted(None, Name("a"), 0)
+    async with source.delay:
+        with pytest.raises(KvorumError) as raised:
+            await sessions.entries(source, b"/", 0)
+    assert raised.value.cause == ErrorCode.FILES_OPENING.cause()
+    transfer = await sessions.begin(source, b"/", "zip", 60)
+    for _ in range(3):
+        await elapse(IDLE_S / 2)
+        await sessions.read(transfer.id)
+    assert source.events == ["open"]
+    await elapse(IDLE_S + 1)
+    assert source.events == ["open", "close"]
+    with pytest.raises(KvorumError, match="again"):
+        await sessions.read(transfer.id)
+
+
+async def test_only_an_idle_source_makes_room_for_another(sessions: Sessions) -> None:
+    further, *sources = (Counted(None, Name("a"), number) for number in range(MAX_SESSIONS + 1))
+    transfers = [await sessions.begin(each, b"/", "zip", 60) for each in sources]
+    with pytest.raises(KvorumError, match="sources already"):
+        await sessions.entries(further, b"/", 60)
+    sessions.end(transfers[1].id)
+    await sessions.entries(further, b"/", 60)
+    await settle()
+    assert [each for each in sources if "close" in each.events] == [sources[1]]
+
+
+@pytest.mark.parametrize("ending", ["complete", "fails", "client leaves"])
+async def test_a_download_is_closed_and_never_only_seems_complete(ending: str) -> None:
+    closed, has_begun = asyncio.Event(), asyncio.Event()
+
+    async def pieces():
+        yield b"start"
+        await has_begun.wait()
+        while ending == "client leaves":
+            yield bytes(1 << 20)
+            await asyncio.sleep(0)
+        if ending == "fails":
+            raise KvorumError("damaged")
+
+    async def handle(request):
+        return await replies.streamed(request, Streamed('ü"\n.html', None, pieces(), closed.set))
+
+    async with RawTestServer(handle) as server, aiohttp.ClientSession() as client:
+        async with client.get(server.make_url("/")) as answer:
+            has_begun.set()
+            assert answer.content_type == "application/octet-stream"
+            assert answer.headers["Content-Disposition"].endswith("UTF-8''%C3%BC%22%0A.html")
+            if ending == "complete":
+                assert await answer.read() == b"start"
+            elif ending == "fails":
+                with pytest.raises(aiohttp.ClientError):
+                    await answer.read()
+        await closed.wait()
