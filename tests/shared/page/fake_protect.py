@@ -57,7 +57,7 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
         ha_state=world.ha.resources.get(f"{type.prefix}:{vmid}", {}).get("state"),
         leaves_majority=2 * len(world.online - {node}) > len(world.votes),
         backup_job=next((job for job in cluster.backup_jobs if job.options.get("vmid") == str(vmid)), None),
-        storages=[Storage("local", is_shared=False)],
+        storages=[Storage("local", is_shared=False, nodes=(node, *others))],
         surveyed=Surveyed(guest["status"] == "running", 8 * GIB, space, "", backups),
         findings=findings_of(fake_verdicts.rows(world, [vmid])[0]),
     )  # fmt: skip

@@ -28,8 +28,8 @@ def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, serve
     dialog = open_dialog(page)
     expect(dialog.get_by_role("option", name="pve")).to_have_text(["pve3", "pve2"])
     expect(dialog).to_contain_text("HA will be enabled on pve, pve2, pve3")
-    expect(dialog).to_contain_text("The backups lie beside the disks on local.")
-    expect(dialog).to_contain_text("These backups are lost together with pve.")
+    expect(dialog).to_contain_text("keeps each backup on pve and pve2.")
+    expect(dialog).not_to_contain_text("beside the disks")
     expect(dialog).to_contain_text("96 GiB for today's data. The storage local on pve has 60 GiB free. Keep")
     dialog.get_by_label("Backups to keep").select_option("3 daily")
     expect(dialog).not_to_contain_text("Keep fewer")
@@ -39,7 +39,7 @@ def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, serve
     world.ha.refuse = ""
     press(page, "Try again")
     expect(dialog.get_by_role("status")).to_contain_text("If pve fails: 100 web starts on pve3.")
-    expect(dialog.get_by_role("listitem")).to_have_count(3)
+    expect(dialog.get_by_role("listitem")).to_have_count(4)
     sent = {"vms": "100", "prune-backups": "keep-daily=3", "replica": "0"}
     assert last_request(server) == ("POST", "/kvorum/cluster/protect", sent)
 

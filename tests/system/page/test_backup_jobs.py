@@ -57,3 +57,13 @@ def test_an_auditor_sees_jobs_and_changes_nothing(page: Page, server: Any) -> No
     expect(page.get_by_role("button", name="Edit the job for all VMs")).to_have_attribute(
         "aria-disabled", "true"
     )
+
+
+def test_a_job_gets_a_second_place(page: Page, server: Any) -> None:
+    server.world.backup_jobs["nightly"] = {"all": True, "storage": "local", "schedule": "21:00"}
+    dialog = open_tab(page, server)
+    page.get_by_role("button", name="Edit the job for all VMs").click()
+    dialog.get_by_label("Second copy").select_option(label="another node")
+    dialog.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("region", name="Backup jobs")).to_contain_text("+ another node")
+    assert server.world.backup_jobs["nightly"]["second-node"] == "auto"

@@ -23,7 +23,7 @@ PATH = "/kvorum/cluster/protect"
 MIB = 1 << 20
 
 
-async def create_filled(nodes: ThreeNodes, vmid: int, node: str, data_mib: int = 4, **settings: str) -> None:
+async def create_filled(nodes: ThreeNodes, vmid: int, node: str, data_mib: int = 3, **settings: str) -> None:
     """Create a VM whose disk has data that neither a replica nor a backup can skip."""
     await nodes.create(vmid, node, scsi0="local:0.02,format=raw", **settings)
     with nodes.image(node, nodes.config(vmid).disks["scsi0"].volume).open("r+b") as image:
@@ -65,7 +65,7 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     assert "11 backups of each guest need up to 84" in printer.plan(plan, Presentation())
 
     # The copy outlasts the 5 s after which a backup would cancel it.
-    upid = await nodes.call("POST", PATH, {"vms": 100, "rate": 1.1, "target": "n2"})
+    upid = await nodes.call("POST", PATH, {"vms": 100, "rate": 1.1, "target": "n2", "test": 0})
     await until(lambda: (nodes["n1"].service(TaskRunner).find(upid).progress or 0) > 0.1)
     assert not has_replica(nodes, 100) and not managed(nodes) and not running(nodes, "n3", "vzdump")
     await until(lambda: managed(nodes))
@@ -82,7 +82,7 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
 
     await nodes.call("DELETE", f"/nodes/n1/storage/shared/content/{_quoted((await backups(nodes))[0])}")
     await nodes.tasks("n1", "imgdel")
-    assert await steps(nodes, 100) == ["back-up"]
+    assert await steps(nodes, 100) == ["back-up", "test"]
 
 
 async def test_a_guest_whose_target_is_off_gets_another_replica_and_its_ha_is_not_called_done(
@@ -185,6 +185,18 @@ async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay
     assert not any(backup.get("protected") for backup in await backups(nodes, "local"))
     unchanged, new = await nodes.call("GET", "/cluster/backup")
     assert unchanged == old and new["vmid"] == "100,101"
+
+
+@needs_mounts
+async def test_local_backups_are_kept_on_two_nodes_and_tested(cluster: ThreeNodes) -> None:  # noqa: F811
+    cluster.patch.setattr("kvorum.backup.restore_test.boot.SETTLE_S", 0.1)
+    cluster.patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
+    cluster.patch.setattr("kvorum.protection.setup.plan.LEAST_READ_BYTES", 0)
+    cluster.patch.setattr("kvorum.protection.setup.task.VERDICT_S", 600.0)
+    await plain_containers.create(cluster, memory=16)
+    task = await cluster.run("POST", PATH, {"vms": 200, "storage": "local"})
+    assert task.status == "OK" and "1 of 1 protected." in task.log, task.log
+    assert "tested backup from" in task.log and "on n1 and n2, replica on" in task.log
 
 
 async def test_the_plan_follows_a_strict_rule(three_nodes: ThreeNodes) -> None:

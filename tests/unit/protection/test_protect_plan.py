@@ -91,7 +91,7 @@ def test_the_replica_goes_to_the_node_that_ha_would_choose(cluster: ClusterFacts
 def test_backups_beside_the_disks_and_too_little_space_are_named() -> None:
     surveyed = Surveyed(data_bytes=10 * GIB, status=StorageStatus(total=500 * GIB, used=0, avail=200 * GIB))
     one = guest(storages=[LOCAL], surveyed=surveyed)
-    assert [each.code for each in planned(one).backup.warnings] == ["same-storage", "same-node"]
+    assert [each.code for each in planned(one).backup.warnings] == ["same-storage"]
     spaces = [plan([one] * count, CLUSTER, Choices()).space for count in (1, 2)]
     assert [(each.need // GIB, each.fits) for (each,) in spaces] == [(120, True), (230, False)]
     (space,) = plan(
@@ -192,3 +192,27 @@ def test_a_job_to_a_node_that_a_strict_rule_forbids_does_not_count(has_replica: 
         ("add-job", "n3"),
         ("replicate", "n3"),
     ]
+
+
+def test_without_a_shared_storage_two_nodes_keep_the_tested_backups_and_both_count_the_space() -> None:
+    roomy, tight = (StorageStatus(total=500 * GIB, used=0, avail=free * GIB) for free in (200, 50))
+    surveyed = Surveyed(data_bytes=10 * GIB, status=roomy, statuses={"n2": tight})
+    one = guest(storages=[replace(LOCAL, nodes=("n1", "n2", "n3"))], surveyed=surveyed)
+    whole = plan([one], CLUSTER, Choices())
+    schedule, first, test = whole.guests[0].backup.steps
+    assert schedule.settings["second-node"] == first.settings["second-node"] == "auto"
+    assert (first.text, test.kind, whole.guests[0].backup.warnings) == ("back up on n1 and n2", "test", [])
+    assert [(each.node, each.need // GIB, each.fits) for each in whole.space] == [
+        ("n1", 120, True),
+        ("n2", 120, False),
+    ]
+    for plain in (
+        planned(one, replace(CLUSTER, is_current=False)),
+        planned(one, has_twins=False, tests=False),
+    ):
+        assert ["second-node" in step.settings for step in plain.backup.steps] == [False, False]
+
+
+def test_what_a_guest_does_not_need_is_set_up_only_on_request() -> None:
+    result = planned(guest(waived=("ha", "backup")), wanted={"backup": True})
+    assert (result.ha.state, result.backup.state) == ("needless", "chosen")

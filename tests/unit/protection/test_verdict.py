@@ -13,7 +13,6 @@ import msgspec
 import pytest
 
 from kvorum.backup.jobs.overdue import BackupState
-from kvorum.cli.output.protection import SENTENCES, brief
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.findings import Finding
 from kvorum.guests.configs import parse_config
@@ -23,6 +22,7 @@ from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owne
 from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
+from kvorum.protection.wording import SENTENCES, brief
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.storage import StorageConfig, Volume

@@ -1,7 +1,7 @@
 /** The requests for backup jobs. */
 
 import type { Having, Row } from "./answers";
-import { call, type Parameters } from "./client";
+import { ApiError, call, type Parameters } from "./client";
 import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
 
@@ -40,10 +40,20 @@ export async function runJob(
     // A node warns of another node's guest. One that no online node has stays listed, to get that warning.
     const isElsewhere = (owner?: string) => owner !== undefined && owner !== node && nodes.includes(owner);
     const vmid = listed?.filter((id) => !isElsewhere(nodeOf(Number(id)))).join(",");
-    return vmid === ""
-      ? []
-      : [call("POST", `${nodePath(node)}/vzdump`, { ...options, ...(vmid && { vmid }) })];
+    return vmid === "" ? [] : [runOn(node, { ...options, ...(vmid && { vmid }) })];
   });
   const answers = await Promise.all(requests).finally(() => void refreshAll());
   return answers.filter((answer) => answer.startsWith("UPID:"));
+}
+
+/** An older node runs a job without the options that it does not know, as it does on the schedule. */
+async function runOn(node: string, options: Parameters): Promise<string> {
+  try {
+    return await call("POST", `${nodePath(node)}/vzdump`, options);
+  } catch (error) {
+    const fields = error instanceof ApiError ? error.fields : {};
+    const known = Object.entries(options).filter(([key]) => !fields[key]?.includes("not defined in schema"));
+    if (known.length === Object.keys(options).length) throw error;
+    return runOn(node, Object.fromEntries(known));
+  }
 }

@@ -1529,12 +1529,13 @@ export interface Answers {
         replica: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
+            holders: Array<string>;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
@@ -1562,12 +1563,13 @@ export interface Answers {
         ha: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
+            holders: Array<string>;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
@@ -1595,12 +1597,13 @@ export interface Answers {
         backup: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
+            holders: Array<string>;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";

@@ -20,6 +20,7 @@ import {
   readJob,
   readRules,
   RETENTIONS,
+  secondText,
   SELECTION_MODES,
   TEXTS,
   type JobForm,
@@ -97,6 +98,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         options={plain(storages ?? [])}
         error={errors.storage ?? (storages?.length === 0 ? t.noStorage : undefined)}
       />
+      <SecondPlace cluster={cluster} form={form} errors={errors} onChange={set} />
       <SelectField
         id="retention"
         label={t.retention}
@@ -156,6 +158,41 @@ interface GuestSelectionProps {
   form: JobForm;
   errors: Readonly<Record<string, string>>;
   onChange: (changes: Partial<JobForm>) => void;
+}
+
+/** Selects the node or the storage that keeps a second copy. A value has the form `NODE/STORAGE`. */
+function SecondPlace({ cluster, form: { values }, errors, onChange }: GuestSelectionProps) {
+  const { backupJobs: t } = useText();
+  const storages = useBackupStorages() ?? [];
+  const first = useStorageEntries().data?.find(({ storage }) => storage === values.storage);
+  const isLocal = first !== undefined && !first.shared && ["dir", "btrfs"].includes(first.type);
+  const nodes = isLocal && cluster.nodes.length > 1 ? ["auto", ...cluster.nodes.map(({ name }) => name)] : [];
+  const value = `${values["second-node"] ?? ""}/${values["second-storage"] ?? ""}`;
+  const others = storages.filter((storage) => storage !== values.storage);
+  const places = new Set([
+    "/",
+    ...nodes.map((node) => `${node}/`),
+    ...others.map((name) => `/${name}`),
+    value,
+  ]);
+  if (places.size === 1) return null;
+  return (
+    <SelectField
+      id="second-place"
+      label={t.second.label}
+      value={value}
+      options={[...places].map((place) => ({
+        value: place,
+        label: secondText(t, ...place.split("/")) || t.second.none,
+      }))}
+      hint={value === "/" ? undefined : t.second.hint}
+      error={errors["second-node"] ?? errors["second-storage"]}
+      onChange={(place) => {
+        const [node = "", storage = ""] = place.split("/");
+        onChange({ values: { ...values, "second-node": node, "second-storage": storage } });
+      }}
+    />
+  );
 }
 
 /** Selects the VMs to back up. */

@@ -19,7 +19,7 @@ import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
 import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
-import { printRun, selectionText } from "./jobForm";
+import { printRun, secondText, selectionText } from "./jobForm";
 import { lastResult } from "./lastResult";
 
 type DialogState = { action: "add" } | { action: "edit" | "remove"; job: BackupJob };
@@ -74,6 +74,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
             {(shown) =>
               shown.map((job) => {
                 const name = selectionOf(job);
+                const second = secondText(texts, job["second-node"], job["second-storage"]);
                 return (
                   <tr key={job.id}>
                     <th scope="row">
@@ -82,7 +83,10 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
                       <Trouble of={job} />
                     </th>
                     <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
-                    <td className="kv-wide">{job.dumpdir ?? job.storage}</td>
+                    <td className="kv-wide">
+                      {job.dumpdir ?? job.storage}
+                      {second && <div className="kv-quiet">+ {second}</div>}
+                    </td>
                     <td>
                       <Result job={job} guests={cluster.guests} />
                     </td>

@@ -25,7 +25,7 @@ export const RULES = [
 export const FLAGS = ["restore-test", "repeat-missed", "protected"] as const;
 /** Settings that are texts or numbers, in the order of the form. */
 export const TEXTS = [
-  ...["schedule", "storage", "node", "mode", "compress", "comment"],
+  ...["schedule", "storage", "second-node", "second-storage", "node", "mode", "compress", "comment"],
   ...["notes-template", "notification-mode", "mailto", "mailnotification"],
   ...["bwlimit", "ionice", "zstd", "lockwait", "stopwait", "script", "dumpdir"],
 ] as const;
@@ -98,6 +98,15 @@ export function selectionModeOf(job: BackupJob): SelectionMode {
   if (job.exclude !== undefined) return "exclude";
   if (isOn(job.all)) return "all";
   return job.pool === undefined ? "vmid" : "pool";
+}
+
+/** Describes the second place of a job in words. It is empty if the job has none. */
+export function secondText({ second }: Dictionary["backupJobs"], node = "", storage = ""): string {
+  const parts = [
+    node && (node === "auto" ? second.auto : second.node(node)),
+    storage && second.storage(storage),
+  ];
+  return parts.filter(Boolean).join(", ");
 }
 
 /** Describes the VMs of a job in words. `nameOf` returns the name of a VM by its ID. */

@@ -25,6 +25,7 @@ export const deProtection: ProtectionText = {
       backup: "Ein Job sichert die VM.",
     },
     needless: "Die VM braucht kein Replikat, weil sie keine lokalen Disks hat.",
+    waived: "Als nicht nötig markiert.",
     obstacles: {
       template: () => "Eine Vorlage läuft nie.",
       offline: (node) => `${node} antwortet nicht.`,
@@ -87,7 +88,7 @@ export const deProtection: ProtectionText = {
     note: (step) => {
       switch (step.kind) {
         case "eject":
-          return `Die CD wird ausgeworfen, weil sie anderen Knoten fehlt: ${step.volumes.join(", ")}`;
+          return `Die CD wird ausgeworfen, weil sie anderen Knoten fehlt: ${step.volumes.join(", ")}.`;
         case "enable-job":
           return `Der deaktivierte Job wird wieder aktiviert und überschreibt sein Replikat auf ${step.settings.target}.`;
         case "enable-ha":
@@ -95,9 +96,13 @@ export const deProtection: ProtectionText = {
         case "manage":
           return step.settings.state === "stopped" ? "Die VM bleibt aus, bis Sie sie starten." : "";
         case "schedule":
-          return `Ein Job läuft jede Nacht um ${step.settings.schedule}.`;
+          return step.holders.length > 0
+            ? `Ein Job läuft jede Nacht um ${step.settings.schedule} und legt jede Sicherung auf ${step.holders.join(" und ")} ab.`
+            : `Ein Job läuft jede Nacht um ${step.settings.schedule}.`;
         case "back-up":
-          return "Als letzter Schritt folgt eine Sicherung.";
+          return "Eine Sicherung wird gleich erstellt.";
+        case "test":
+          return "Ein Test stellt sie wieder her und startet sie ohne Netzwerk.";
         default:
           return "";
       }
@@ -121,7 +126,9 @@ export const deProtection: ProtectionText = {
         case "schedule":
           return "Nächtliche Sicherung einrichten";
         case "back-up":
-          return `Auf ${step.settings.storage} sichern`;
+          return `Auf ${step.holders.join(" und ") || step.settings.storage} sichern`;
+        case "test":
+          return "Sicherung testen";
       }
     },
     failed: (reason) => `${reason}\nDie Schritte davor bleiben erledigt.`,

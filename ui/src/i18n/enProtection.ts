@@ -21,6 +21,7 @@ export const enProtection = {
       backup: "A job backs the VM up.",
     },
     needless: "The VM needs no replica, because it has no local disks.",
+    waived: "Marked as not needed.",
     obstacles: {
       template: () => "A template never runs.",
       offline: (node: string) => `${node} does not answer.`,
@@ -81,7 +82,7 @@ export const enProtection = {
     note: (step: Step): string => {
       switch (step.kind) {
         case "eject":
-          return `The CD will be ejected, because other nodes lack it: ${step.volumes.join(", ")}`;
+          return `The CD will be ejected, because other nodes lack it: ${step.volumes.join(", ")}.`;
         case "enable-job":
           return `The disabled job will be enabled again, and will overwrite its replica on ${step.settings.target}.`;
         case "enable-ha":
@@ -89,9 +90,13 @@ export const enProtection = {
         case "manage":
           return step.settings.state === "stopped" ? "The VM stays off until you start it." : "";
         case "schedule":
-          return `A job runs every night at ${step.settings.schedule}.`;
+          return step.holders.length > 0
+            ? `A job runs every night at ${step.settings.schedule}, and keeps each backup on ${step.holders.join(" and ")}.`
+            : `A job runs every night at ${step.settings.schedule}.`;
         case "back-up":
-          return "One backup follows as the last step.";
+          return "One backup is made now.";
+        case "test":
+          return "A test restores it, and starts it without a network.";
         default:
           return "";
       }
@@ -115,7 +120,11 @@ export const enProtection = {
         case "schedule":
           return "Schedule a backup for every night";
         case "back-up":
-          return `Back up to ${step.settings.storage}`;
+          return step.holders.length > 0
+            ? `Back up on ${step.holders.join(" and ")}`
+            : `Back up to ${step.settings.storage}`;
+        case "test":
+          return "Test the backup";
       }
     },
     failed: (reason: string) => `${reason}\nThe earlier steps stay done.`,

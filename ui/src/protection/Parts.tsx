@@ -12,7 +12,16 @@ import { hrefOf, tabFor } from "../shell/route";
 import { isVm, labelsOf, type Guest } from "../tree/model";
 import { worstOf } from "./Findings";
 import { Objections } from "./Objections";
-import { chosenSteps, common, isChosen, PARTS, type GuestPlan, type Obstacle, type Part } from "./plan";
+import {
+  chosenSteps,
+  common,
+  isChosen,
+  PARTS,
+  tightest,
+  type GuestPlan,
+  type Obstacle,
+  type Part,
+} from "./plan";
 import { Mark } from "./Progress";
 
 const MAX_NAMED = 8;
@@ -40,7 +49,8 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
   const objections = <Objections {...{ part, plan, onLeave }} namesOf={(plans) => namesOf(plans, guests)} />;
   if (open.length === 0) {
     const level = worstOf(plan.guests.flatMap((guest) => guest[part].findings));
-    const done = plan.guests[0]?.[part].state === "needless" ? p.needless : p.done[part];
+    const needless = part === "replica" ? p.needless : p.waived;
+    const done = plan.guests[0]?.[part].state === "needless" ? needless : p.done[part];
     return (
       <div className="kv-part" role="group" aria-label={p.parts[part]}>
         {level === "fine" ? (
@@ -78,7 +88,7 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
         {isOn && part === "replica" && <ReplicaFields {...props} />}
         {isOn && part === "ha" && <p>{t.ha.enableText}</p>}
         {isOn && part === "backup" && <BackupFields {...props} />}
-        {[...new Set(notes)].map((note) => note && <p key={note}>{note}</p>)}
+        {notes.some(Boolean) && <p>{[...new Set(notes)].filter(Boolean).join(" ")}</p>}
         {[...new Set(warnings.map(({ code, value }) => p.warnings[code](value)))].map((text) => (
           <Alert key={text} component="p" isInline variant="warning" title={text} />
         ))}
@@ -166,7 +176,7 @@ function BackupFields({ plan, choices, onChange }: Props) {
           onChange={(rules) => onChange({ ...choices, "prune-backups": rules })}
         />
       </div>
-      {plan.space.map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
+      {tightest(plan.space).map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
         const place = node === undefined ? storage : t.backup.on(storage, node);
         const size = bytes(need, language);
         const needs = deduplicates ? p.space.shared(size) : p.space.full(backups, size);

@@ -9,11 +9,13 @@ import { useOutlook } from "../api/ha";
 import type { Plan } from "../api/protect";
 import { useReplication } from "../api/replication";
 import type { TaskReport } from "../api/taskNews";
+import { useVerdicts } from "../api/verdicts";
 import { fatesOf, outcomeText } from "../ha/model";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
 import { SyncLine } from "../replication/sync";
 import { labelOf, type Guest } from "../tree/model";
+import { Safeguards } from "./Findings";
 import { chosenSteps, isDone, PARTS } from "./plan";
 
 const WARNING = "WARN: ";
@@ -59,13 +61,16 @@ export function Progress({ guests, first, latest, report }: Props) {
   const { protect: p } = useProtectionText();
   const isFinished = report.exit !== undefined;
   const [only] = guests.length === 1 ? guests : [];
+  const isUntested = (label: string) =>
+    report.lines.some((line) => line.t.startsWith(`${WARNING}${label}: the backup has not passed a test`));
   const rows = (first?.guests ?? []).flatMap((guest): Line[] => {
     const later = latest?.guests.find(({ vmid }) => vmid === guest.vmid);
     const steps = PARTS.flatMap((part) => chosenSteps(guest, part).map((step) => [part, step] as const));
     const next = isFinished ? -1 : steps.findIndex(([part, step]) => !isDone(later, part, step));
-    const all = steps.map(([, step], index) => {
+    const all = steps.map(([, step], index): Line => {
       const state: State = next < 0 || index < next ? "done" : index === next ? "running" : "waiting";
-      return { key: step.kind, state, text: p.step(step) };
+      const hasFailed = step.kind === "test" && isUntested(guest.label);
+      return { key: step.kind, state: hasFailed ? "failed" : state, text: p.step(step) };
     });
     if (only || all.length === 0) return all;
     // A node takes its guests in turn, so a plan can't tell whether a guest's next step has begun.
@@ -97,8 +102,14 @@ export function Progress({ guests, first, latest, report }: Props) {
         {isFinished ? p.finished : p.goesOn}
         {isFinished && only && <Outcome guest={only} />}
       </p>
+      {isFinished && only && <Verdict vmid={only.vmid} />}
     </>
   );
+}
+
+function Verdict({ vmid }: { vmid: number }) {
+  const { data, dataUpdatedAt } = useVerdicts(vmid);
+  return <Safeguards verdict={data?.[0]} nowMs={dataUpdatedAt} />;
 }
 
 function Outcome({ guest }: { guest: Guest }) {

@@ -19,10 +19,18 @@ export const isChosen = (plan: Plan, part: Part): boolean =>
 
 /** Returns whether a later plan shows that a step is done. An obstacle hides a part's steps. */
 export function isDone(later: GuestPlan | undefined, part: Part, { kind }: Step): boolean {
-  if (later === undefined || later[part].state === "blocked") return false;
+  // A plan has the test only until the backup exists.
+  if (kind === "test" || later === undefined || later[part].state === "blocked") return false;
   return !later[part].steps.some((step) => step.kind === kind);
 }
 
 /** Returns the names that all lists have, in the order of the first. */
 export const common = ([first = [], ...others]: readonly (readonly string[])[]): string[] =>
   first.filter((name) => others.every((names) => names.includes(name)));
+
+/** Returns each storage once, for the node on which the backups leave the least space. */
+export function tightest(spaces: Plan["space"]): Plan["space"] {
+  const left = ({ free = Number.MAX_SAFE_INTEGER, need }: Item<Plan["space"]>) => free - need;
+  const sorted = [...spaces].sort((a, b) => Number(a.fits) - Number(b.fits) || left(a) - left(b));
+  return sorted.filter((space) => space === sorted.find(({ storage }) => storage === space.storage));
+}

@@ -83,6 +83,14 @@ class ProtectParameters(Parameters):
     storage: StorageName | None = Field(
         None, description="The storage of a new backup job. Default: a shared one, without the guest's disks."
     )
+    second_copy: Boolean = Field(
+        True,
+        alias="second-copy",
+        description="Let a new job whose storage is not shared keep each backup on a second node too.",
+    )
+    test: Boolean = Field(
+        True, description="Test the first backup: restore it, and boot it without a network."
+    )
     backup_schedule: Schedule = Field(
         BACKUP_SCHEDULE, alias="backup-schedule", description="When a new backup job runs."
     )
@@ -189,5 +197,5 @@ def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choices]:
         wanted={part: value for part, value in parts.items() if value is not None},
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
         backup_schedule=p.backup_schedule, retention=p.prune_backups, bwlimit_kib_s=p.bwlimit,
-        prune_existing=p.prune_existing,
+        prune_existing=p.prune_existing, tests=p.test, has_twins=p.second_copy,
     )  # fmt: skip

@@ -19,8 +19,9 @@ BACKUP_SCHEDULE = "02:00"
 RETENTION = "keep-daily=7,keep-weekly=4"
 
 StepKind = Literal[
-    "add-job", "enable-job", "replicate", "eject", "enable-ha", "manage", "keep", "schedule", "back-up"
-]
+    "add-job", "enable-job", "replicate", "eject", "enable-ha", "manage", "keep", "schedule", "back-up",
+    "test",
+]  # fmt: skip
 ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
     "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed", "ruled-out",
@@ -41,6 +42,10 @@ class Choices:
     backup_schedule: str = BACKUP_SCHEDULE
     retention: str = RETENTION
     bwlimit_kib_s: int | None = None
+    tests: bool = True
+    """Whether the first backup gets a restore test."""
+    has_twins: bool = True
+    """Whether a new job on a local storage keeps each backup on a second node too."""
     prune_existing: bool | None = None
     """Whether a job may prune the backups that exist already; ``None`` if the caller has not said."""
 
@@ -69,6 +74,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """What the step sets, such as a job's ``target``, a backup's ``storage`` or HA's ``state``."""
     volumes: list[str] = []
     """The CDs that are ejected, or the backups that are kept."""
+    holders: list[str] = []
+    """The two nodes that keep each backup, if the job has a second node."""
 
 
 class Obstacle(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,6 +11,9 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
+from kvorum.backup.twins.places import other_node
+from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
@@ -72,6 +75,8 @@ class Surveyed:
     """The guest's backups there. Of a local storage, those on all nodes."""
     unlisted: Sequence[str] = ()
     """The other nodes that have the local storage, but don't list its backups."""
+    statuses: Mapping[str, StorageStatus | None] = field(default_factory=dict)
+    """The space of the local storage on the other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +102,8 @@ class GuestFacts:
     lacks_job_storage: bool = False
     """Whether the storage of ``backup_job`` takes no backups on the guest's node."""
     backup_failed: bool = False
+    waived: Sequence[str] = ()
+    """The parts that the user says the guest does not need."""
     storages: Sequence[Storage] = ()
     absence: Obstacle | None = None
     """Why the guest's node can't take any step."""
@@ -127,6 +134,8 @@ class ClusterFacts:
     now: float
     ha: Facts = field(default_factory=lambda: Facts({}, {}))
     """The nodes, resources and rules by which HA chooses."""
+    is_current: bool = True
+    """Whether all nodes know second copies and the step ``test``."""
 
 
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
@@ -149,6 +158,8 @@ def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -
 
 def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, board: Board, choices: Choices) -> GuestPlan:
     def part(name: Part, found: list[Step] | Obstacle, by_default: bool = True) -> PartPlan:
+        if found and name in guest.waived and not choices.wanted.get(name):
+            return PartPlan(state="needless")
         if isinstance(found, Obstacle):
             return PartPlan(state="blocked", obstacle=found)
         if not found:
@@ -388,19 +399,47 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
     settings = {"storage": storage.id, **_BACKUP}
     if choices.bwlimit_kib_s is not None:
         settings["bwlimit"] = str(choices.bwlimit_kib_s)
-    steps = [] if job is not None else _new_job(guest, cluster, choices, settings)
+    holders = _holders(guest, cluster, choices, storage)
+    settings |= {"second-node": AUTO} if holders else {}
+    steps = [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
         names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))
+        names += ("second-node", "second-storage") if cluster.is_current else ()
         settings |= {name: ",".join(job.values(name)) for name in names if name in job.options}
-    if _lacks_backup(guest, job.options.get("schedule", "") if job else choices.backup_schedule, cluster.now):
+    schedule = job.options.get("schedule", "") if job else choices.backup_schedule
+    if (holders and job is None) or _lacks_backup(guest, schedule, cluster.now):
         # Only a job prunes. The caller has not asked to delete backups now.
-        text, settings = f"back up to {storage.id}", {**settings, "remove": "0"}
-        steps.append(Step(kind="back-up", text=text, nodes=[guest.node], settings=settings))
+        text, settings = f"back up {_place(storage.id, holders)}", {**settings, "remove": "0"}
+        steps.append(Step(kind="back-up", text=text, nodes=[guest.node], settings=settings, holders=holders))
+        # Empty disks have no system yet, so a failed boot would say nothing about the backup.
+        if choices.tests and cluster.is_current and guest.surveyed.data_bytes >= LEAST_READ_BYTES:
+            steps.append(
+                Step(
+                    kind="test", text="test the backup", nodes=[guest.node], settings={"storage": storage.id}
+                )
+            )
     return steps
 
 
+def _holders(guest: GuestFacts, cluster: ClusterFacts, choices: Choices, storage: Storage) -> list[str]:
+    """Returns the two nodes that keep each backup on ``storage``, or none."""
+    if guest.backup_job is not None:
+        options = guest.backup_job.options
+        wanted = "" if "second-storage" in options else options.get("second-node", "")
+    else:
+        wanted = AUTO if choices.has_twins else ""
+    if not (wanted and cluster.is_current) or storage.is_shared or storage.deduplicates:
+        return []
+    other = other_node(guest.node, wanted, storage.nodes, cluster.memory)
+    return sorted((guest.node, other)) if other else []
+
+
+def _place(storage: str, holders: Sequence[str]) -> str:
+    return f"on {' and '.join(holders)}" if holders else f"to {storage}"
+
+
 def _new_job(
-    guest: GuestFacts, cluster: ClusterFacts, choices: Choices, options: Mapping[str, str]
+    guest: GuestFacts, cluster: ClusterFacts, choices: Choices, options: Mapping[str, str], holders: list[str]
 ) -> list[Step]:
     steps, at_risk = [], _at_risk(guest, choices)
     if at_risk and choices.prune_existing is False:
@@ -422,10 +461,12 @@ def _new_job(
 
     # The guest joins a job that does the same, so that 50 guests don't start 50 backups at once.
     joined = next((job.id for job in cluster.backup_jobs if does_the_same(job)), None)
-    text = (
-        f"schedule backups to {settings['storage']} at '{choices.backup_schedule}', with {choices.retention}"
-    )
-    return [*steps, Step(kind="schedule", text=text, nodes=[], job=joined, settings=settings)]
+    place = _place(settings["storage"], holders)
+    text = f"schedule backups {place} at '{choices.backup_schedule}', with {choices.retention}"
+    return [
+        *steps,
+        Step(kind="schedule", text=text, nodes=[], job=joined, settings=settings, holders=holders),
+    ]
 
 
 def _lacks_backup(guest: GuestFacts, schedule: str, now: float) -> bool:
@@ -450,13 +491,15 @@ def _at_risk(guest: GuestFacts, choices: Choices) -> list[Backup]:
 def _space(guests: Sequence[GuestFacts], plans: Sequence[GuestPlan], choices: Choices) -> Iterator[Space]:
     users: dict[tuple[Storage, str | None], list[GuestFacts]] = {}
     for guest, steps in zip(guests, (each.steps() for each in plans), strict=True):
-        names = {step.settings["storage"] for step in steps if step.kind == "schedule"}
-        for storage in (storage for storage in guest.storages if storage.id in names):
-            place = replace(storage, answers=True), None if storage.is_shared else guest.node
-            users.setdefault(place, []).append(guest)
+        nodes = {step.settings["storage"]: step.holders for step in steps if step.kind == "schedule"}
+        for storage in (storage for storage in guest.storages if storage.id in nodes):
+            for holder in nodes[storage.id] or [guest.node]:
+                place = replace(storage, answers=True), None if storage.is_shared else holder
+                users.setdefault(place, []).append(guest)
     kept = _kept(choices)
     for (storage, node), group in users.items():
-        sizes, status = [guest.surveyed.data_bytes for guest in group], group[0].surveyed.status
+        sizes, surveyed = [guest.surveyed.data_bytes for guest in group], group[0].surveyed
+        status = surveyed.status if node is None or node == group[0].node else surveyed.statuses.get(node)
         # A job prunes a guest's backups only after it has written the next one.
         need = sum(sizes) if storage.deduplicates or kept is None else sum(sizes) * kept + max(sizes)
         yield Space(
@@ -480,10 +523,12 @@ def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Cho
             Caution(code="no-majority", message=f"{message}; add a node or a QDevice", value=node)
         )
     if part == "backup" and (storage := backup_storage(guest, cluster, choices)):
-        if _has_disks(guest, storage):
+        has_second_storage = guest.backup_job is not None and "second-storage" in guest.backup_job.options
+        is_single = not (has_second_storage or _holders(guest, cluster, choices, storage))
+        if is_single and _has_disks(guest, storage):
             message = f"the backups lie beside the disks on '{storage.id}', so one fault can destroy both"
             cautions.append(Caution(code="same-storage", message=message, value=storage.id))
-        if not storage.is_shared:
+        elif is_single and not storage.is_shared:
             message = f"the backups are lost together with {node}; a file server is safer"
             cautions.append(Caution(code="same-node", message=message, value=node))
         if guest.surveyed.unlisted and guest.backup_job is None and _kept(choices) is not None:
@@ -518,6 +563,6 @@ def _rights(step: Step, guest: str) -> list[tuple[str, str]]:
             return [("/", "Sys.Console")]
         case "schedule":
             return [("/", "Sys.Modify")]
-        case "keep" | "back-up":
+        case "keep" | "back-up" | "test":
             storage = step.settings.get("storage") or step.volumes[0].partition(":")[0]
             return [(guest, "VM.Backup"), (f"/storage/{storage}", "Datastore.AllocateSpace")]

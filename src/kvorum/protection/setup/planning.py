@@ -16,7 +16,7 @@ from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.features import NODE_RECORD_KEY, SECOND_COPIES
 from kvorum.core.sections import Section
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Verdict, local_disks
@@ -31,6 +31,7 @@ from kvorum.ha.status import reports
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
 from kvorum.placement.rehearsal import rehearse
+from kvorum.protection import waivers
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
@@ -44,6 +45,7 @@ from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
+from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 from kvorum.tasks.schedule import enabled
 
@@ -70,7 +72,7 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     answers = await asyncio.gather(*(_survey(ctx, node, vmids, names) for node, names in asked.items()))
     surveys = dict(zip(asked, answers, strict=True))
     surveyed = [_with_surveys(*each, surveys) for each in zip(guests, storages, strict=True)]
-    found = await _findings(ctx, vmids)
+    found = {row["vmid"]: findings_of(row) for row in await verdicts_of(ctx, vmids)}
     judged = [replace(guest, findings=found.get(guest.config.vmid, {})) for guest in surveyed]
     return plan(judged, cluster, choices)
 
@@ -94,10 +96,11 @@ def too_old(node: str) -> Obstacle:
     )
 
 
-async def _findings(ctx: Context, vmids: Sequence[int]) -> dict[int, dict[Part, list[Statement]]]:
+async def verdicts_of(ctx: Context, vmids: Sequence[int]) -> list[VerdictRow]:
+    """Returns the verdicts of those guests that exist, as far as the caller may see them."""
     reader, (voters, _), may = ctx.service(Verdicts), await present_shape(ctx.store), ctx.rights()
     found = reader.of(vmids, voters) if len(vmids) <= _FEW else await reader.of_all(voters)
-    return {vmid: findings_of(row_of(found[vmid], may)) for vmid in vmids if vmid in found}
+    return [row_of(found[vmid], may) for vmid in vmids if vmid in found]
 
 
 def _nodes_to_list(guest: GuestFacts, storage: Storage, cluster: ClusterFacts) -> list[str]:
@@ -138,7 +141,14 @@ def _with_surveys(
     data_bytes = own.data_bytes.get(str(vmid), 0)
     holders = storage.nodes if storage is not None and not storage.is_shared else ()
     unlisted = [node for node in holders if not _has_listed(surveys.get(node), name)]
-    surveyed = Surveyed(vmid in own.running, data_bytes, found.status, found.error, backups, unlisted)
+    statuses = {
+        node: each.storages[name].status
+        for node, each in surveys.items()
+        if isinstance(each, Survey) and name in each.storages
+    }
+    surveyed = Surveyed(
+        vmid in own.running, data_bytes, found.status, found.error, backups, unlisted, statuses
+    )
     return replace(guest, surveyed=surveyed)
 
 
@@ -170,6 +180,7 @@ class _Reader:
             memory={node: sizes.get(node, 0) for node in store.membership.online},
             replicas=Counter(job.target for job in replication.jobs(store).values()),
             without_ha=nodes_without_ha(store), backup_jobs=working, may=ctx.rights(), now=time.time(),
+            is_current=node_versions(store).all_have(SECOND_COPIES),
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
             self.cluster = replace(self.cluster, ha=ctx.service(Prospects).facts())
@@ -202,6 +213,7 @@ class _Reader:
             backup_job=backup_job,
             lacks_job_storage=backup_job is not None and self._lacks_storage(backup_job, node),
             backup_failed=last is not None and bool(last.last_failure),
+            waived=waivers.read(store, vmid),
             storages=self._backup_storages(node),
         )  # fmt: skip
 

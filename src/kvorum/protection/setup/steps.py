@@ -12,6 +12,8 @@ from urllib.parse import quote
 import msgspec
 
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.restore_test.isolation import next_backup
+from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_file
@@ -64,6 +66,15 @@ class Steps:
                 return await self._schedule(ctx, vmid, step)
             case "back-up":
                 return await self.call(ctx, "POST", f"/nodes/{node}/vzdump", {**step.settings, "vmid": vmid})
+            case "test":
+                return await self._test(ctx, vmid, step.settings["storage"])
+
+    async def _test(self, ctx: Context, vmid: int, storage: str) -> Taken:
+        volumes = await ctx.service(Storages).content(storage, vmid, ("backup",))
+        if (backup := next_backup(volumes, [vmid])) is None:
+            raise KvorumError(f"storage '{storage}' no longer has it")
+        path = f"/kvorum/nodes/{ctx.store.node}/restore-test"
+        return await self.call(ctx, "POST", path, {"volume": backup.volid})
 
     async def _manage(self, ctx: Context, vmid: int) -> Taken:
         # Not the plan's state: HA would stop a guest that somebody has started since.

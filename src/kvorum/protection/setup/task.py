@@ -11,23 +11,30 @@ import contextlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any, cast
 
 import msgspec
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
 from kvorum.core.reconciler import until
+from kvorum.core.task_lines import detail, result
 from kvorum.ha.status.reports import CRM, LRM
-from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of
+from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of, plain
+from kvorum.protection import wording
+from kvorum.protection.methods.verdicts import VerdictRow
 from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
-from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old
+from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old, verdicts_of
 from kvorum.protection.setup.steps import Taken
+from kvorum.protection.verdict import Code, Level, worst
 from kvorum.tasks.remote import MAX_FAILURES, RETRY_DELAY_S, Report
 
 TYPE = "protect"
 STEP_S = 100.0
 HA_REPORT_S = 60.0
-_COPIES = ("replicate", "back-up")
+VERDICT_S = 15.0
+"""How long the nodes may take to publish what the task has done."""
+_COPIES = ("replicate", "back-up", "test")
 _NAMES: Mapping[Part, str] = {"replica": "replica", "ha": "HA", "backup": "backup"}
 
 
@@ -75,12 +82,41 @@ class Protecting:
             for guests in by_node.values():
                 group.create_task(self._protect_each(guests, log))
         if not self._failures:
+            await self._log_verdict(log)
             return
         (label, first), *others = self._failures.items()
         again = "the earlier steps stay done, and another run does the rest"
         if others:
             raise KvorumError(f"{', '.join(self._failures)} failed, as the log says; {again}")
         raise KvorumError(f"{label}: {first}; {again}").with_cause(first.cause)
+
+    async def _log_verdict(self, log: TaskLog) -> None:
+        steps = {guest.vmid: guest.steps() for guest in self._plan.guests}
+        rows: list[VerdictRow] = []
+
+        async def is_settled() -> bool:
+            rows[:] = await verdicts_of(self._ctx, list(steps))
+            return all(self._shows(row, step) for row in rows for step in steps[row["vmid"]])
+
+        with contextlib.suppress(TimeoutError):
+            await until(is_settled, every_s=0.5, within_s=VERDICT_S)
+        *lines, total = wording.brief(cast(list[dict[str, Any]], plain(rows))).splitlines()
+        for line in lines:
+            log.line(line)
+        log.line(result(total.removesuffix(" All is well.")))  # other guests were not judged
+
+    def _shows(self, row: VerdictRow, step: Step) -> bool:
+        """Returns whether a verdict knows the outcome of a step."""
+        match step.kind:
+            case "manage":
+                return worst(row["ha"][:1]) is Level.FINE
+            case "back-up":
+                state = row["backup"][0]
+                is_listed = state.code is Code.BACKUP_OK and len(state.places or ()) >= len(step.holders)
+                return is_listed or state.code is Code.BACKUP_TEST_FAILED
+            case "test":
+                return "test" in row and row["test"].code is not Code.TEST_NONE
+        return True
 
     def _announce(self, log: TaskLog) -> None:
         """Log what the guests don't get, and what is unsafe about the rest."""
@@ -101,9 +137,8 @@ class Protecting:
                 log.line(f"{guest.label}: nothing to do")
         for message in cautions:
             log.line(f"note: {message}")
-        for space in self._plan.space:
-            if not space.fits:
-                log.warn(f"storage '{space.storage}' may be too small for all backups that the job keeps")
+        for storage in sorted({space.storage for space in self._plan.space if not space.fits}):
+            log.warn(f"storage '{storage}' may be too small for all backups that the job keeps")
 
     async def _protect_each(self, guests: Sequence[GuestPlan], log: TaskLog) -> None:
         for guest in guests:
@@ -115,7 +150,7 @@ class Protecting:
                 log.line(f"ERROR: {guest.label}: {error}")
             else:
                 if guest.steps():
-                    log.line(f"{guest.label}: all steps are done")
+                    log.line(detail(f"{guest.label}: all steps are done"))
 
     async def _set_up(self, guest: GuestPlan, part: Part, log: TaskLog) -> None:
         async with self._preparing:
@@ -149,7 +184,10 @@ class Protecting:
             if step.kind == "enable-ha":
                 await self._until_ha_runs()
         except KvorumError as error:
-            raise KvorumError(f"can't {step.text}: {error}").with_cause(error.cause) from error
+            if step.kind != "test":
+                raise KvorumError(f"can't {step.text}: {error}").with_cause(error.cause) from error
+            # All is set up, so another run would have nothing to do. The page knows these words.
+            log.warn(f"{guest.label}: the backup has not passed a test: {error}")
         self._show(guest, step, 1.0, log)
 
     async def _take_on(self, node: str, guest: GuestPlan, step: Step, log: TaskLog) -> list[str]:
@@ -159,7 +197,7 @@ class Protecting:
             taken = await asyncio.shield(starting)
             if not taken.upid:
                 return taken.warnings
-            log.line(f"{guest.label}: task {taken.upid}")
+            log.line(detail(f"{guest.label}: task {taken.upid}"))
             while not (report := await self._report(node, taken.upid)).has_ended:
                 self._show(guest, step, report.progress, log)
         except asyncio.CancelledError:
