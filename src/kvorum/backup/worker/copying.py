@@ -84,7 +84,7 @@ def _read_back(job: CopyFile, checksum: int, report: SendReport) -> None:
     """One pass compares the checksums and unpacks the archive. Damage in a true copy is the original's."""
     step, damage = Step("reading the copy back to check it", job.size_bytes, report), None
     with named_errors(job.unfinished), Path(job.unfinished).open("rb") as file:
-        buffered = io.BufferedReader(summing := _Summing(file, step), _PART_BYTES)
+        buffered: io.BufferedReader = io.BufferedReader(summing := _Summing(file, step), _PART_BYTES)
         try:
             with unpacked(buffered) as stream:
                 if not (_is_whole_tar if is_tar(job.archive) else _is_whole_vma)(stream):
