@@ -7,9 +7,11 @@ from contextlib import asynccontextmanager
 
 from kvorum.core import reconciler
 from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.interface import Peers
 from kvorum.node import edited_files, record, stale_files
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Recorder
+from kvorum.node.history.handover import Handover
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store, viewers
 from kvorum.store.file_checks import FileChecks
@@ -23,6 +25,7 @@ async def running(
     files: FileChecks,
     sampler: Sampler,
     recorder: Recorder,
+    peers: Peers,
     control: ServiceControl,
     realm_jobs: Scheduler,
     warn: Callable[[str], None],
@@ -46,6 +49,7 @@ async def running(
                 "nodes' versions", lambda: update_version_files(store), on=[store.on_published(record.KEY)]
             ),
             recorder.reconciler,
+            Handover(store, recorder, peers).reconciler,
             Reconciler("errors in the cluster's files", lambda: edited_files.watch(store, files, warn)),
             realm_jobs.reconciler,
             Reconciler("stale files", remove_stale_files, every_s=stale_files.INTERVAL_S),

@@ -536,7 +536,9 @@ def _node(
     )
     checks = base.services.get(FileChecks)
     tidy = partial(stale_files.remove_now, paths, manager)
-    part = node_service.running(store, checks, sampler, recorder, control, realm_jobs, base.warn, tidy)
+    part = node_service.running(
+        store, checks, sampler, recorder, base.peers, control, realm_jobs, base.warn, tidy
+    )
     _disk_health(base)
     return _Package([change.finisher], part)
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from types import ModuleType
 
 from kvorum.core.errors import KvorumError
+from kvorum.node.history.merging import merged
 from kvorum.node.history.schema import STEP_S, TIMEFRAMES, Schema
 
 _MAX_PICTURES = 100
@@ -180,6 +181,38 @@ class Databases:
                 _copy(file, self._saved_dir / file.relative_to(self._run_dir))
             file.unlink(missing_ok=True)
             self._prepared_files.discard(file)
+
+    def export(self, schema: Schema, name: str) -> bytes:
+        """Returns a database's file for ``merge``. It is empty if there is no readable one."""
+        for file in (self.file(schema, name), self._saved_dir / schema.name / name):
+            with contextlib.suppress(OSError):
+                return file.read_bytes()
+        return b""
+
+    def merge(self, schema: Schema, name: str, data: bytes) -> None:
+        """Fill a database's gaps from another node's file, and save it. A repetition changes nothing.
+
+        Raises ``KvorumError`` if ``data`` is unusable, and ``OSError``.
+        """
+        rrdtool, file, now = _import_rrdtool(), self.file(schema, name), int(time.time())
+        self._prepare(schema, file, now)
+        other = file.with_name(f".{file.name}.other")
+        try:
+            other.write_bytes(data)
+            if _columns(other) != list(schema.columns):
+                raise ValueError("it is damaged, or has other columns")
+            (earlier, behind), (last, _) = sorted((rrdtool.last(str(each)), each) for each in (file, other))
+            if last > now + STEP_S:  # the database would take no sample until then
+                raise ValueError("it ends in the future")
+            if earlier < last:
+                rrdtool.update(str(behind), f"{last}{':U' * len(schema.columns)}")
+            other.write_bytes(merged(schema, file.read_bytes(), other.read_bytes()))
+            other.replace(file)
+        except (rrdtool.OperationalError, ValueError) as error:
+            raise KvorumError(f"can't use another node's history of '{name}': {error}") from error
+        finally:
+            other.unlink(missing_ok=True)
+        _copy(file, self._saved_dir / schema.name / name)
 
     def names(self, schema: Schema) -> list[str]:
         """Returns the names of the existing databases."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -17,7 +18,7 @@ from typing import TypeVar
 
 from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError
-from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.core.reconciler import TICK_S, Reconciler, Signal
 from kvorum.guests.selftest_ids import is_selftest
 from kvorum.guests.status.statistics import read_records as read_guests
 from kvorum.node.facts import Sampler
@@ -57,6 +58,12 @@ class Recorder:
         self._identities: dict[str, str] = {}
         """The identity of the guest that each database is of, by the database's name."""
         self._saved_at: float | None = None
+        self._present: set[str] = set()
+        """The guests in the last sample."""
+        self._unsent: set[str] = set()
+        """The guests of which this node may have values that no other node has."""
+        self.departures = Signal()
+        """Fires after each sample while ``departed`` is not empty."""
         self.reconciler = Reconciler(
             "history", self._step, every_s=TICK_S, while_=lambda: pause_s(self._cost_s) == TICK_S
         )
@@ -65,6 +72,10 @@ class Recorder:
         if self._saved_at is None or clock.now() - self._saved_at >= SAVE_S:
             copy = self._databases.load if self._saved_at is None else self._databases.save
             await self._in_thread(self._run_logging_errors, copy)
+            if self._saved_at is None:
+                self._unsent.update(
+                    filter(str.isdecimal, await self._in_thread(self._databases.names, GUEST))
+                )
             self._saved_at = clock.now()
         await self.record()
         return pause_s(self._cost_s)
@@ -81,8 +92,12 @@ class Recorder:
         """
         timestamp = int(time.time())
         samples = self._samples()
-        await self._discard_earlier([name for schema, name, _ in samples if schema is GUEST])
+        self._present = {name for schema, name, _ in samples if schema is GUEST}
+        self._unsent |= self._present
+        await self._discard_earlier(self._present)
         await self._in_thread(self._run_logging_errors, lambda: self._write(timestamp, samples))
+        if self.departed():
+            self.departures.notify()
         lines = [
             line(schema.name, name, timestamp, sample, schema.columns) for schema, name, sample in samples
         ]
@@ -117,13 +132,35 @@ class Recorder:
             raise KvorumError(f"there is no history of '{name}' on this node yet; try again in a minute")
         return file
 
+    def departed(self) -> list[str]:
+        """Returns the ids of the guests that have left without their history."""
+        return sorted(self._unsent - self._present)
+
+    def mark_sent(self, vmid: str) -> None:
+        """Take a guest out of ``departed``."""
+        self._unsent.discard(vmid)
+
+    async def export(self, vmid: str) -> bytes:
+        """Returns a guest's history for ``merge``. It is empty if there is none."""
+        await self._discard_earlier([vmid])
+        return await self._read(partial(self._databases.export, GUEST, vmid))
+
+    async def merge(self, vmid: str, identity: str, data: bytes) -> None:
+        """Add another node's history of a guest. One that is unusable, or of an earlier guest, is dropped."""
+        if identity and identity == identities.token_of(self._store, int(vmid)):
+            await self._discard_earlier([vmid])
+            await self._in_thread(self._run_logging_errors, partial(self._databases.merge, GUEST, vmid, data))
+            self._unsent.add(vmid)  # the guest may have moved on
+
     async def _discard_earlier(self, vmids: Iterable[str]) -> None:
         """Remove the history that earlier guests have left under these ids."""
         for vmid in vmids:
             identity = identities.read(self._store, int(vmid))
             if identity is not None and identity.since and self._identities.get(vmid) != identity.token:
+                # A node that was cut off may have sampled the earlier guest after the new one's creation.
+                since = math.inf if vmid in self._identities else identity.since
                 self._identities[vmid] = identity.token
-                discard = partial(self._databases.discard_older, GUEST, vmid, identity.since)
+                discard = partial(self._databases.discard_older, GUEST, vmid, since)
                 await self._in_thread(self._run_logging_errors, discard)
 
     async def _read(self, function: Callable[[], T]) -> T:

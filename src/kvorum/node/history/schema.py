@@ -55,17 +55,21 @@ class Schema:
         """All columns in the order of the file."""
         return (*self.gauges, *self.counters)
 
+    @property
+    def frames(self) -> list[Timeframe]:
+        """The timeframes that have archives, in the order of the file."""
+        return [
+            frame for name, frame in TIMEFRAMES.items() if name != ("decade" if self.years < 10 else "year")
+        ]
+
     def arguments(self) -> Sequence[str]:
         """Returns the arguments for rrdcreate(1)."""
         sources = [f"DS:{name}:GAUGE:{HEARTBEAT_S}:0:U" for name in self.gauges]
         sources += [f"DS:{name}:DERIVE:{HEARTBEAT_S}:0:U" for name in self.counters]
-        frames = [
-            frame for name, frame in TIMEFRAMES.items() if name != ("decade" if self.years < 10 else "year")
-        ]
         archives = [
             f"RRA:{function}:0.5:{frame.steps}:{frame.rows}"
             for function in CONSOLIDATIONS
-            for frame in frames
+            for frame in self.frames
         ]
         return [*sources, *archives]
 

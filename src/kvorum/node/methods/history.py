@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
@@ -12,6 +13,7 @@ from kvorum.interface import (
     Download,
     Fields,
     NodeName,
+    NodeOnly,
     Parameters,
     Privilege,
     StorageName,
@@ -20,7 +22,7 @@ from kvorum.interface import (
     Where,
     method,
 )
-from kvorum.node.history import GUEST, NODE, STORAGE, Recorder, Schema
+from kvorum.node.history import GUEST, NODE, STORAGE, Recorder, Schema, handover
 from kvorum.node.methods.models import AUDIT, Row
 
 _STORAGE = Privilege("/storage/{storage}", "Datastore.Audit", "Datastore.AllocateSpace", any_of=True)
@@ -73,6 +75,13 @@ class GuestPicture(GuestRrdQuery):
 
 class StoragePicture(StorageRrdQuery):
     ds: TextList = _DS
+
+
+class GuestHistory(Parameters):
+    node: NodeName
+    vmid: Vmid
+    identity: str = Field(max_length=64, description="The identity of the guest that the history is of.")
+    database: str = Field(max_length=256 * 1024, description="The round-robin database, in URL-safe base64.")
 
 
 class Picture(TypedDict):
@@ -137,6 +146,16 @@ async def container_picture(ctx: Context, p: GuestPicture) -> Download[Picture]:
 async def storage_picture(ctx: Context, p: StoragePicture) -> Download[Picture]:
     """Draw the history of a storage's total or used bytes as a graph in PNG format."""
     return await _picture(ctx, STORAGE, f"{p.node}/{p.storage}", p)
+
+
+@method("POST", handover.PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def take_over(ctx: Context, p: GuestHistory) -> None:
+    """Add the usage history that a guest's former node has recorded."""
+    try:
+        data = base64.urlsafe_b64decode(p.database)
+    except ValueError:
+        raise ParameterError({"database": "is not in base64"}) from None
+    await ctx.service(Recorder).merge(str(p.vmid), p.identity, data)
 
 
 async def _picture(
