@@ -189,6 +189,7 @@ class ErrorCode(Enum):
         "port",
     )
     FIREWALL_STAYS_OFF = "The firewall is not switched on while a file has an error.", "file", "line"
+    FIREWALL_AFFECTS_OTHERS = ("The firewall can't be switched on for only one guest.",)
     FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
@@ -201,6 +202,7 @@ class ErrorCode(Enum):
     HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"
     HA_REPLICA_PENDING = "Warning: HA waits for the guest's first complete replica.", "vmid"
     SYNC_PENDING = "Warning: the running VM can't come into sync yet.", "vmid"
+    SYNC_ENDED = "Warning: the VM has only asynchronous jobs left.", "vmid"
     SYNC_WITHOUT_TRIM = "Warning: the VM's trims free no space while it is in sync.", "vmid"
     METRIC_SERVER_UNTESTED = "Warning: UDP can't show that the figures reach the server.", "host"
     METRIC_SERVER_REFUSED = "The metric server failed its test, and was not saved.", "server", "reason"

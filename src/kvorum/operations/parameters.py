@@ -23,7 +23,7 @@ from kvorum.guests.config.schema import Schema, refuse_empty_parts
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm_config.meanings import meaning
 from kvorum.guests.vm_config.options import SCHEMA
-from kvorum.interface import NodeName, Parameters, RootBoolean, Vmid
+from kvorum.interface import Boolean, NodeName, Parameters, RootBoolean, Vmid
 from kvorum.interface.formats import split_each
 from kvorum.store import Store
 
@@ -132,6 +132,11 @@ class SettingsChange(WithSettings):
     revert: str | None = Field(
         None,
         description="The names of the settings whose pending changes are discarded, separated by commas.",
+    )
+    reverts_failed: Boolean = Field(
+        False,
+        alias="kvorum-revert-failed",
+        description="Take back each change that the running guest refuses. By default, it stays pending.",
     )
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."

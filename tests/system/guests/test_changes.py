@@ -147,6 +147,13 @@ async def test_a_failed_change_of_the_hosts_side_is_undone_and_stays_pending(
     assert [call.args[3].tag for call in change_link.await_args_list] == ([5] if failing == "tap" else [5, 0])
 
 
+async def test_a_failed_change_is_taken_back_on_request(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    (await start_with_tap(node, monkeypatch)).side_effect = GuestError("the kernel refuses")
+    with pytest.raises(ParameterError, match="the change was taken back"):
+        await change(node, {"net0": f"{CARD},tag=5", "cores": "2"}, reverts_failed=True)
+    assert config(node).settings["net0"] == CARD and config(node).pending.changes == {"cores": "2"}
+
+
 async def test_a_disk_that_cannot_be_opened_adds_no_controller(
     node: Node, refuse_command: Callable[[str, str], None]
 ) -> None:

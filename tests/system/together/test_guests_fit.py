@@ -106,7 +106,7 @@ async def test_a_stopped_guests_migration_logs_what_its_next_start_would_lack(
     dialog = await three_nodes.call("GET", "/nodes/n1/qemu/100/migrate")
     there = await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2"})
     warnings = dialog["warnings"]["n2"]
-    foreseen = {row["code"]: row["message"] for row in warnings if row["code"] != "accelerator"}
+    foreseen = {row["code"]: row["message"] for row in warnings}
     assert "n2" in dialog["allowed_nodes"] and foreseen.keys() == {"snippet", "cd", "bridge"}
     assert all(f"note for the next start: {message}" in there.log for message in foreseen.values()), there.log
     back = await three_nodes.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n1"})

@@ -174,6 +174,7 @@ export const deErrors: ErrorText = {
       "HA kann VM {vmid} erst auf einem anderen Knoten starten, wenn ein Replikat vollständig ist.",
     "sync-pending":
       "VM {vmid} ist noch nicht synchron; den Grund nennt ihr Tab „Replikation“. Bis dahin ist sie asynchron geschützt.",
+    "sync-ended": "Bei einem Failover von VM {vmid} fehlt jetzt alles seit der letzten Replikation.",
     "sync-without-trim":
       "Solange VM {vmid} synchron ist, gibt ihr Trim keinen Platz frei. Wählen Sie im Job eine Zeit für Trim.",
     "ha-needs-third-vote":
@@ -209,6 +210,8 @@ export const deErrors: ErrorText = {
     "old-connection": "Dafür ist eine neue Verbindung nötig. Versuchen Sie es erneut.",
     "firewall-cuts-access":
       "Nach dieser Änderung erreicht Ihre Adresse {address} Port {port} von {node} nicht mehr.",
+    "firewall-affects-others":
+      "Die Firewall des Rechenzentrums ist aus und würde auch Regeln für andere Gäste oder die Knoten in Kraft setzen. Prüfen Sie diese, und schalten Sie sie dort ein.",
     "firewall-on-trial":
       "Eine Firewall-Änderung von {user} wartet auf ihre Bestätigung. Versuchen Sie es in einer Minute erneut.",
     "firewall-trial-over":

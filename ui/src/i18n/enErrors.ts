@@ -142,6 +142,7 @@ export const enErrors = {
     "ha-replica-pending": "HA can't start VM {vmid} on another node until a replica is complete.",
     "sync-pending":
       "VM {vmid} is not in sync yet; its Replication tab says why. Until then, it is protected asynchronously.",
+    "sync-ended": "A failover of VM {vmid} now loses the writes since the last replication.",
     "sync-without-trim": "In sync, the trims of VM {vmid} free no space. Choose a time for Trim in its job.",
     "ha-needs-third-vote":
       "HA does not survive a failure of either node, because the other node then has no quorum. Add a third node or a QDevice.",
@@ -168,6 +169,8 @@ export const enErrors = {
     "old-connection": "This needs a new connection. Try again.",
     "firewall-cuts-access":
       "After this change, your address {address} could no longer reach port {port} of {node}.",
+    "firewall-affects-others":
+      "The datacenter's firewall is off, and would also put rules for other guests or for the nodes in force. Check them, and turn it on there.",
     "firewall-on-trial":
       "A change of the firewall by {user} waits for its confirmation. Try again in a minute.",
     "firewall-trial-over": "No change waits for a confirmation. It may have been undone.",

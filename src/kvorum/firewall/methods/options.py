@@ -9,13 +9,13 @@ from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.plain_text import stripped
-from kvorum.firewall import dhcp, edits, options, rows, stored
+from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored
 from kvorum.firewall.changes import refuse_enabling_errors
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.methods.places import CLUSTER, GUESTS, HOST, Call, WithDigest, at
 from kvorum.firewall.model import GuestFirewall, LogLevel
 from kvorum.guests.configs import parse_config
-from kvorum.interface import Boolean, Fields, NoParameters, TextList
+from kvorum.interface import Boolean, Fields, NoParameters, TextList, Vmid
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
@@ -54,6 +54,15 @@ class ClusterChanges(_Policies):
         None, max_length=100, description="The limit for logs; default enable=1,rate=1/second,burst=5."
     )
     ebtables: Boolean | None = Field(None, description="Has no effect: Kvorum uses no ebtables.")
+
+
+class ClusterRequest(ClusterChanges):
+    only_guest: Vmid | None = Field(
+        None,
+        alias="kvorum-only-guest",
+        description="If 'enable' switches the firewall on, let it filter only this guest: set 'enable' to 0 "
+        "for each node, and refuse if another guest has it set.",
+    )
 
 
 class HostChanges(_Logging):
@@ -133,7 +142,7 @@ def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
 
 
 @at([CLUSTER], "PUT", "/options")
-async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
+async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
     """Set the firewall's options of the cluster."""
     if not p.enable:
         await _set(call, p)
@@ -141,6 +150,8 @@ async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
     check_peers(call.ctx.store, "The firewall")
 
     def arm(edit: Edit) -> None:
+        if p.only_guest is not None:
+            one_guest.spare_others(edit, call.target, p.only_guest)
         refuse_enabling_errors(edit, call.target)
         edit.update(stored.CONSENT_FILE, stored.GIVEN)
 

@@ -30,6 +30,8 @@ class ConfigChange:
     """The rate limits for importing disk images, by drive key. A missing entry or 0 means no limit."""
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The plain text of a new ``cipassword``."""
+    reverts_failed: bool = False
+    """Whether a change that the running guest refuses is taken back. Otherwise it stays pending."""
 
     def check(self) -> None:
         """Raise ``ParameterError`` if the changes contradict each other."""
@@ -126,6 +128,14 @@ def reverted(config: C, keys: Set[str]) -> C:
     Volumes that were created for these changes become ``unused``.
     """
     return with_dropped_as_unused(config, config.with_pending(config.pending.revert(keys)))
+
+
+def taken_back(config: C, before: GuestConfig, key: str) -> C:
+    """Returns the configuration in which ``key`` has only the pending change that it had ``before``."""
+    config, value = reverted(config, {key}), before.pending.changes.get(key)
+    # An earlier pending disk is listed as unused by now.
+    changes = {} if value is None or is_disk_key(key) else {key: value}
+    return config.with_pending(config.pending.stage(changes, before.pending.delete.keys() & {key}))
 
 
 def with_dropped_as_unused(before: C, after: C) -> C:

@@ -7,7 +7,6 @@ setting at once, it is then saved as the current value. So a crash in between lo
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
 from dataclasses import replace
 from typing import Protocol, cast
 
@@ -22,6 +21,7 @@ from kvorum.guests.config.changes import (
     pending_notices,
     promoted,
     staged,
+    taken_back,
     volumes_at,
 )
 from kvorum.guests.config.drives import is_disk_key, parse_drives
@@ -71,7 +71,8 @@ class ContainerChanges:
         """Change a container's settings in the store and, as far as possible, in the running container.
 
         An invalid request raises ``KvorumError`` and changes nothing. If the running container refuses a
-        setting, ``ParameterError`` names that setting, and its change stays pending. Returns the warnings.
+        setting, ``ParameterError`` names that setting, and its change stays pending unless
+        ``change.reverts_failed`` is set. Returns the warnings.
         """
         manager = self._manager
         operation = Operation(
@@ -99,11 +100,13 @@ class ContainerChanges:
                 made = {*record.note.volumes} - {*map(str, dropped)}
                 await self._registry.replace(stored, after, who=who, digest=digest, rewritten=made)
             if running:
-                warnings = await self._apply_live(after, change.changes.keys() | change.delete, who)
+                warnings = await self._apply_live(config, after, change, who)
                 return [*warnings, *pending_notices(self._registry.container_config(vmid), change)]
         return []
 
-    async def _apply_live(self, config: ContainerConfig, keys: Iterable[str], who: str) -> list[str]:
+    async def _apply_live(
+        self, before: ContainerConfig, config: ContainerConfig, change: ConfigChange, who: str
+    ) -> list[str]:
         runner = cast("LiveChanges", self._manager.runner(GuestType.CONTAINER))
         errors, warnings = {}, list[str]()
 
@@ -114,13 +117,17 @@ class ContainerChanges:
 
         # Deletions come first, because a new card may take the name of a deleted one.
         pending = config.pending
-        waiting = {*pending.changes, *pending.delete}.intersection(keys)
+        waiting = {*pending.changes, *pending.delete} & {*change.changes, *change.delete}
         for key in sorted(waiting, key=lambda key: (key in pending.changes, key)):
             try:
                 is_applied = await runner.change(config.vmid, key, pending.changes.get(key), log_line)
             except KvorumError as error:
                 reason = str(error).removeprefix(f"{key}: ")  # the answer names the key itself
                 errors[key] = f"{reason}; the change is pending and takes effect at the next start"
+                if change.reverts_failed:
+                    after = taken_back(config, before, key)
+                    await self._registry.replace(config, after, who=who)
+                    config, errors[key] = after, f"{reason}; the change was taken back"
                 continue
             if is_applied:
                 after = promoted(config, key)

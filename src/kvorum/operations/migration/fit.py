@@ -51,15 +51,17 @@ def verdict_at_source(
 def warnings_at_source(
     manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
 ) -> list[Finding]:
-    """Returns what would trouble a later start on the target, by the facts that it has published.
-
-    A target without KVM is no news if this node has none either.
-    """
+    """Returns what would trouble a later start on the target, by the facts that it has published."""
     guest = _guest(manager, storages, config, None)
     node = Node(target, offers.of_node(manager.store, target), storages=mapping)
-    warnings = judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE).warnings
-    has_kvm = manager.starter.facts.accelerator == "kvm"
-    return [found for found in warnings if has_kvm or found.code is not Code.ACCELERATOR]
+    return list(only_news(manager, judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE)).warnings)
+
+
+def only_news(manager: GuestManager, verdict: Verdict) -> Verdict:
+    """Returns a verdict without the warning that the target lacks KVM, if this node has none either."""
+    if manager.starter.facts.accelerator == "kvm":
+        return verdict
+    return replace(verdict, warnings=tuple(w for w in verdict.warnings if w.code is not Code.ACCELERATOR))
 
 
 async def verdicts(

@@ -16,7 +16,7 @@ from kvorum.interface import (
     Work,
 )
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.fit import verdicts
+from kvorum.operations.migration.fit import only_news, verdicts
 from kvorum.operations.migration.left_behind import left_behind
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.operations.rights import Request, check_rights
@@ -97,7 +97,7 @@ async def preconditions(ctx: Context, config: GuestConfig) -> Preconditions:
     shared = {entry.id for entry in storages.config().entries if entry.shared}
     copied = (ref.volume for ref in volume_references(config) if ref.volume.storage not in shared)
     behind = await left_behind(storages, config, copied) if others else []
-    by_node = {node: _with_findings(verdict, behind) for node, verdict in by_node.items()}
+    by_node = {node: _with_findings(only_news(manager, verdict), behind) for node, verdict in by_node.items()}
     refused = {node: _refusal(verdict.obstacles) for node, verdict in by_node.items() if verdict.obstacles}
     allowed = [node for node in others if node not in refused]
     devices = needs_of(config).devices

@@ -15,11 +15,11 @@ the value is still pending, and takes effect at the next start.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.guest_errors import GuestError, QmpRefused, RemovalRequested
+from kvorum.core.guest_errors import GuestError, QmpLate, QmpRefused, RemovalRequested
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk, changes
@@ -29,6 +29,7 @@ from kvorum.guests.config.changes import (
     check_protection,
     is_pending,
     promoted,
+    taken_back,
     volumes_at,
 )
 from kvorum.guests.config.devices import STATE_DISKS, render_size
@@ -80,7 +81,8 @@ class Changes:
         """Change a guest's settings in the store and, if the guest is running, in its QEMU.
 
         An invalid request raises ``ParameterError`` and changes nothing. A failed hotplug raises
-        ``ParameterError`` too. The error then names the failed settings, and their changes stay pending.
+        ``ParameterError`` too. The error then names the failed settings, and their changes stay pending
+        unless ``options.reverts_failed`` is set.
         """
         destroys = options.destroy or any(key.startswith("unused") for key in options.delete)
         change = Operation(
@@ -125,7 +127,7 @@ class Changes:
                     config, changed, who=who, digest=digest, rewritten=made, passwords=passwords
                 )
             if running:
-                await self._hotplug_pending(changed, settings.keys() | options.delete, who, log_line)
+                await self._hotplug_pending(config, changed, options, who, log_line)
 
     def _first_attached(self, config: VmConfig, settings: Mapping[str, str]) -> dict[str, str]:
         """Returns the drives that get an unused disk, such as an imported one, with their defaults."""
@@ -240,12 +242,12 @@ class Changes:
                 log.info("VM %d: %s: the guest has released the device", guest.vmid, key)
 
     async def _hotplug_pending(
-        self, config: VmConfig, keys: Iterable[str], who: str, log_line: LogLine
+        self, before: VmConfig, config: VmConfig, options: ConfigChange, who: str, log_line: LogLine
     ) -> None:
         """Apply pending changes to the running QEMU, as far as possible."""
         errors: dict[str, str] = {}
         guest = self._manager.require_qemu(config.vmid)
-        for key in sorted(keys):
+        for key in sorted(options.changes.keys() | options.delete):
             if (
                 not is_pending(config, key)
                 or apply_mode(config, key, config.pending.changes.get(key)) is not ApplyMode.HOTPLUG
@@ -256,9 +258,15 @@ class Changes:
             except RemovalRequested as error:
                 errors[key] = f"hotplug problem - {error}"
             except (KvorumError, TimeoutError) as error:
-                errors[key] = (
-                    f"hotplug problem - {error}; the change is pending and takes effect at the next start"
-                )
+                outcome = "the change is pending and takes effect at the next start"
+                # After a timeout, QEMU may still make the change.
+                if options.reverts_failed and not isinstance(error, TimeoutError | QmpLate):
+                    after = taken_back(config, before, key)
+                    if key not in after.settings and "boot" in options.changes:  # it may name the new device
+                        after = taken_back(after, before, "boot")
+                    await self._registry.replace(config, after, who=who)
+                    config, outcome = after, "the change was taken back"
+                errors[key] = f"hotplug problem - {error}; {outcome}"
             else:
                 config = await self._save_hotplugged(guest, config, after, key, who)
                 if key in guest.lacks:

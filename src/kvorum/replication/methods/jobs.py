@@ -275,10 +275,11 @@ def _warn_about_loss(ctx: Context, vmid: int) -> None:
     """Warn if the deletion of a guest's synchronous job has left it with asynchronous ones."""
     others = [job for job in jobs(ctx.store).values() if job.vmid == vmid and not job.removing]
     if others and not any(job.is_sync for job in others):
-        ctx.warnings.append(
+        text = (
             f"VM {vmid} has no synchronous job any more, so a failover loses the writes since the last "
             "restore point. HA now accepts that loss, unless max_replica_age limits it."
         )
+        ctx.warnings.append(CodedWarning(text, ErrorCode.SYNC_ENDED.cause(vmid=vmid)))
 
 
 def _check_only_sync_job(store: Store, p: CreateParameters | UpdateParameters) -> None:

@@ -344,6 +344,9 @@ async def test_a_running_container_applies_what_it_can_and_the_rest_is_pending(
         await world.set(memory=16)
     assert "it uses more; the change is pending" in raised.value.errors["memory"]
     assert (world.config.memory_mib, world.config.pending.changes) == (64, {"memory": "16"})
+    with pytest.raises(ParameterError, match="the change was taken back"):
+        await world.set(memory=32, cores=1, **{"kvorum-revert-failed": 1})
+    assert world.config.pending.changes == {"memory": "16"}
     with pytest.raises(GuestError, match="CT 500 is running - destroy failed"):
         await world.ask(f"DELETE {ONE}")
 

@@ -224,7 +224,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     if settings.get("template") == "1":
         manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
     changes = ContainerChanges(manager, ctx.service(ContainerVolumes), ctx.service(Unfinished))
-    change = ConfigChange(settings, delete, revert)
+    change = ConfigChange(settings, delete, revert, reverts_failed=p.reverts_failed)
     ctx.warnings.extend(
         await changes.make(p.vmid, change, who=ctx.identity.name, digest=p.digest or "", variables=variables)
     )

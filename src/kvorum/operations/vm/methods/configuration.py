@@ -286,7 +286,9 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
             delete -= pinned.keys() - settings.keys()
             settings |= pinned
     rates = import_rates_kib_s(ctx, settings, None)
-    return ConfigChange(settings, delete, revert, p.force, rates, given_passwords(given, settings))
+    return ConfigChange(
+        settings, delete, revert, p.force, rates, given_passwords(given, settings), p.reverts_failed
+    )
 
 
 def hardware_for(
