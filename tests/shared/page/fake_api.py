@@ -52,6 +52,7 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         else:
             form = {key: str(value) for key, value in (await request.post()).items()}
             form.pop("digest", None)  # fake_vms.py checks it
+            form.pop("kvorum-revert-failed", None)
             world.requests.append((request.method, request.path.removeprefix("/api2/json"), form))
         public = request.path in ("/api2/json/access/ticket", "/api2/json/access/domains")
         if world.joining and request.path != "/api2/json/access/domains":

@@ -73,6 +73,7 @@ async def set_guest_config(request: web.Request) -> web.Response:
     if world.refuse_settings:
         return refuse(400, "Parameter verification failed.", **world.refuse_settings)
     form, details = dict(await request.post()), details_of(request)
+    form.pop("kvorum-revert-failed", None)
     if form.pop("digest", "none was sent") != details.digest():
         return refuse(500, "detected modified configuration - file changed by other user? Try again.")
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from fake_containers import add_container
 from guest_steps import details, last_request, row, visit
 from page_steps import go_to, press
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
 LOCAL_DISK = "local:100/vm-100-disk-0.qcow2,size=8G"
@@ -36,7 +37,8 @@ def test_a_migration_prefers_a_replica(page: Page, server: Any) -> None:
     server.world.replication.append({"id": "100-0", "target": "pve3", "last_sync": 1_000})
     dialog = migrate(page)
     expect(dialog.get_by_label("pve3", exact=True)).to_be_checked()
-    expect(dialog).to_contain_text("only the latest changes")
+    expect(dialog).to_contain_text("has a replica")
+    expect(dialog).not_to_contain_text("Local disks are copied")
     dialog.get_by_label("pve2", exact=True).check()
     expect(dialog).to_contain_text("Local disks are copied")
 
@@ -55,7 +57,7 @@ def test_a_migration_shows_what_the_server_has_found_on_each_node(page: Page, se
     expect(dialog.get_by_label("pve2", exact=True)).to_be_disabled()
     expect(dialog).to_contain_text("vmbr1 is missing; mend it.")
     expect(dialog).to_contain_text("the VM runs slowly; mend it.")
-    expect(dialog).to_contain_text("could not be checked for pve3the node is silent")
+    expect(dialog).to_contain_text("the node is silent")
     expect(dialog.get_by_role("button", name="Migrate", exact=True)).to_be_enabled()
 
 
@@ -141,3 +143,31 @@ def test_a_file_server_is_tested_before_it_is_saved(page: Page, server: Any) -> 
     assert len(server.world.storage_entries) == 1
     press(page, "Add anyway")
     expect(row(page, "nas")).to_be_visible()
+
+
+def test_a_maintenance_says_that_a_container_restarts(page: Page, server: Any) -> None:
+    add_container(server.world)
+    server.world.ha.resources = {sid: {"state": "started"} for sid in ("vm:100", "ct:130")}
+    page.reload()
+    go_to(page, "#/node/pve")
+    page.get_by_role("button", name="Maintenance", exact=True).click()
+    expect(page.get_by_role("dialog")).to_contain_text("Containers that restart on another node130")
+
+
+def test_a_dialog_closes_only_when_the_next_edit_has_the_new_digest(page: Page, server: Any) -> None:
+    visit(page, "100/options")
+    page.get_by_role("button", name="Edit: Name").click()
+    page.get_by_role("dialog").get_by_role("textbox").fill("first")
+    held, is_slow = list[Route](), True
+    page.route("**/100/pending", lambda route: held.append(route) if is_slow else route.continue_())
+    with page.expect_request("**/100/pending"):
+        press(page, "OK")
+    expect(page.get_by_role("dialog")).to_be_visible()
+    is_slow = False
+    for route in held:
+        route.continue_()
+    page.get_by_role("button", name="Edit: Name").click()
+    page.get_by_role("dialog").get_by_role("textbox").fill("second")
+    press(page, "OK")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert details(server).settings["name"] == "second"

@@ -66,6 +66,8 @@ def test_a_warning_with_a_code_gets_the_pages_sentence_and_ends_with_its_gap(pag
     )
     server.world.ha.resources = {"vm:102": {"state": "started"}}  # now the fake's verdict names a target
     expect(page.locator(".kv-warnings p")).to_have_text(["plain"], timeout=30_000)
+    visit(page, "100")
+    expect(page.locator(".kv-warnings")).to_have_count(0)
 
 
 def test_the_page_reads_on_while_the_browser_thinks_that_it_is_offline(page: Page) -> None:

@@ -92,13 +92,16 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     )
     german.keyboard.press("Escape")
 
-    # The warnings of an answer and of a task
+    # A warning before a change, and one of a task
     cluster.run(nodes.replicate(100, "n2"))
     cluster.run(nodes.manage(100))
     warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")
     visit(german, "100/replication")
     main.get_by_role("button", name="Replikation nach n2 deaktivieren").click()
-    says(warnings, "100-0 is disabled")
+    says(dialog, "HA braucht dieses Replikat")
+    dialog.get_by_role("button", name="Deaktivieren").click()
+    dialog.wait_for(state="detached")
+    sync_api.expect(warnings).to_have_count(0)
     visit(german, "100/snapshots")
     says(german.locator(".kv-head .kv-state"), "läuft")
     main.get_by_role("button", name="Snapshot erstellen").click()

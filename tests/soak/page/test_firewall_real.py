@@ -89,17 +89,23 @@ def add(page: Page, panel: str, **fields: str) -> None:
     finish(page, "Add")
 
 
-def test_a_guests_status_names_each_switch_that_is_off(root: Page, cluster: ServedCluster) -> None:
-    write(cluster, "cluster", "[RULES]\nIN ACCEPT -p tcp -dport 22,8006\n")
+def test_one_switch_filters_a_guest_and_nothing_else(root: Page, cluster: ServedCluster) -> None:
+    cluster.run(cluster.nodes.create(101, "n1"))
+    write(cluster, "101", "[OPTIONS]\nenable: 1\n")
     visit(root, "100/firewall")
     status = root.get_by_role("region", name="Status").get_by_role("status")
-    says(status, "The datacenter's firewall is off. The guest's firewall is off. The switch of net0 is off.")
-    root.get_by_role("button", name="Datacenter: Turn on").click()
+    says(status, "Not filtered The guest's firewall is off.")
+    root.get_by_role("button", name="Turn on").click()
+    press(root, "Turn on")
+    says(root.get_by_role("dialog"), "would also put rules for other guests")
+    assert lines(cluster, "cluster") == lines(cluster, "100") == []
+    write(cluster, "101", "")
     finish(root, "Turn on")
-    says(status, "Not filtered The guest's firewall is off. The switch of net0 is off.")
-    root.get_by_role("button", name="100 web: Turn on").click()
-    finish(root, "Turn on")
-    root.get_by_role("button", name="Card net0: Turn on").click()
+    for node in cluster.nodes.nodes:
+        assert not cluster.run(cluster.nodes.call("GET", f"/nodes/{node}/firewall/options"))["enable"]
+        cluster.run(cluster.nodes.call("PUT", f"/nodes/{node}/firewall/options", {"delete": "enable"}))
+    cluster.run(cluster.nodes.call("PUT", f"{CLUSTER}/options", {"enable": 1, "kvorum-only-guest": 101}))
+    assert cluster.run(cluster.nodes.call("GET", "/nodes/n1/firewall/options"))["enable"], "it was on already"
     says(status, "Not filtered The rules are not loaded on n2")
     assert lines(cluster, "100") == ["[OPTIONS]", "enable: 1", "dhcp: 1"]
 

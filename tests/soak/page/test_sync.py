@@ -28,7 +28,6 @@ def test_the_dialog_of_a_job_sets_the_mode_and_says_what_is_in_the_way(page: Pag
     expect(mode).to_have_accessible_description(re.compile("needs a third vote"))
     server.world.online.add("pve3")
     press(page, "Add")
-    expect(page.get_by_text("is not in sync yet")).to_be_visible()
     expect(row(page, "pve2")).to_contain_text("alone, because the VM needs a restart")
     page.get_by_role("button", name="Edit replication to pve2").click()
     expect(mode).to_have_value("sync")
@@ -39,7 +38,7 @@ def test_the_dialog_of_a_job_sets_the_mode_and_says_what_is_in_the_way(page: Pag
     assert last_request(server)[2]["mode"] == "async" and "trim" not in server.world.replication[0]
 
 
-def test_choosing_the_mode_offers_a_migration_and_its_warning_ends_in_sync(page: Page, server: Any) -> None:
+def test_choosing_the_mode_offers_a_migration_and_leaves_no_warning(page: Page, server: Any) -> None:
     visit(page, "100/replication")
     page.get_by_role("button", name="Add").click()
     page.get_by_label("Mode", exact=True).select_option("sync")
@@ -47,9 +46,7 @@ def test_choosing_the_mode_offers_a_migration_and_its_warning_ends_in_sync(page:
     page.get_by_label("Migrate now").check()
     press(page, "Add")
     expect(page.get_by_role("radio", name="pve2")).to_be_checked()
-    expect(warning := page.get_by_text("is not in sync yet")).to_be_visible()
-    server.world.replication[0] |= {"sync_state": "in-sync", "replica_state": "complete"}
-    expect(warning).to_have_count(0, timeout=60_000)
+    expect(page.locator(".kv-warnings")).to_have_count(0)
 
 
 def test_protecting_a_vm_offers_the_mode_and_does_not_hide_a_missing_restart(page: Page, server: Any) -> None:

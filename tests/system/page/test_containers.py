@@ -184,7 +184,7 @@ def test_resources_are_added_enlarged_and_reverted(page: Page, server: Any) -> N
     visit(page, "130/hardware")
     add(page, "Mount point")
     page.get_by_label("Path in the container").fill("/data")
-    assert save(page, server) == {"mp0": "shared:8,mp=/data,backup=1"}
+    assert save(page, server) == {"mp0": "shared:8,mp=/data,backup=1,format=qcow2"}
     choose(page, "Root volume rootfs", "Enlarge…")
     page.locator("#size").fill("2")
     assert save(page, server, "Enlarge…") == {"disk": "rootfs", "size": "+2G"}
@@ -234,7 +234,8 @@ def test_the_defaults_download_debian_and_start_a_container(page: Page, server: 
     page.get_by_label("Password of root").fill("secret 1")
     assert save(page, server, "Create") == {
         "vmid": "103", "hostname": "wiki", "ostemplate": f"local:vztmpl/{DEBIAN}", "password": "secret 1",
-        "rootfs": "shared:8", "cores": "2", "memory": "1024", "swap": "512", "features": "nesting=1",
+        "rootfs": "shared:8,format=qcow2", "cores": "2", "memory": "1024", "swap": "512",
+        "features": "nesting=1",
         "net0": "name=eth0,bridge=vmbr0,ip=dhcp", "unprivileged": "1", "onboot": "1", "start": "1",
     }  # fmt: skip
     expect(page.locator("#main h1")).to_contain_text("wiki")

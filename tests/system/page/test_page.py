@@ -360,7 +360,7 @@ class TestMigrate:
         choose_guest(page, "web")
         press(page, "Migrate…")
         dialog = page.get_by_role("dialog")
-        expect(dialog.get_by_role("radio", name="Online", exact=True)).to_be_checked()
+        expect(dialog).to_contain_text("The VM keeps running.")
         dialog.get_by_label("pve3", exact=True).check()
         dialog.get_by_role("button", name="Migrate", exact=True).click()
         expect(task_notice(page)).to_contain_text("OK, downtime 1.2 s")

@@ -193,7 +193,7 @@ async function exchange(verb: Verb, path: string, parameters: Parameters): Promi
   const response = await send(verb, path, encode(parameters));
   const body = await readBody(response);
   if (!response.ok) return throwApiError(response, path, body);
-  if (verb !== "GET") await noteAnswer(body);
+  if (verb !== "GET") await noteAnswer(body, verb === "PUT" ? path : undefined);
   return body;
 }
 

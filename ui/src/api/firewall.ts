@@ -183,28 +183,14 @@ export const requests = {
       call("DELETE", memberPath(place, set, member), { digest: member.digest, ...guard }),
 };
 
-const STAYS_PENDING = /; the change is pending.*/;
-
-/**
- * Sets `firewall` of a guest's card, and keeps the card's other options.
- * A change that the running guest refuses is taken back, because it would also make the next start fail.
- */
+/** Sets `firewall` of a guest's card, and keeps the card's other options. */
 export async function switchCard(guest: GuestPlace, card: string, on: boolean): Promise<void> {
   const config = await readConfig(guestPath(guest));
   const others = String(config[card])
     .split(",")
     .filter((part) => !part.startsWith("firewall="));
   const value = [...others, ...(on ? ["firewall=1"] : [])].join();
-  try {
-    await setOptions(guest, { [card]: value, digest: config.digest });
-  } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    const reason = error.fields[card] ?? "";
-    if (!STAYS_PENDING.test(reason)) throw error;
-    // Unlike `revert`, the old value keeps an earlier pending change of the card.
-    await setOptions(guest, { [card]: String(config[card]) }).catch(() => Promise.reject(error));
-    throw new ApiError(error.status, { message: reason.replace(STAYS_PENDING, "").trim() });
-  }
+  await setOptions(guest, { [card]: value, digest: config.digest });
 }
 
 const hasCode = (error: unknown, code: string): error is ApiError =>

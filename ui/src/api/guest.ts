@@ -2,8 +2,8 @@
 
 import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
-import { call } from "./client";
-import { callAndRefresh, refreshAll, startTask, useGuest, useLive } from "./live";
+import { ApiError, call } from "./client";
+import { callAndRefresh, refreshAll, reread, startTask, useGuest, useLive } from "./live";
 import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
 
 /**
@@ -93,9 +93,24 @@ export function nextId(): Promise<string> {
   return call("GET", "/cluster/nextid");
 }
 
-/** Changes settings synchronously, without a task. */
+const REVERT_FAILED = "kvorum-revert-failed";
+
+/** Sends settings. A change that the running guest refuses is taken back, because the next start may fail too. */
+async function sendSettings<T>(settings: Settings, send: (parameters: Settings) => Promise<T>): Promise<T> {
+  try {
+    return await send({ ...settings, [REVERT_FAILED]: 1 });
+  } catch (error) {
+    if (!(error instanceof ApiError && REVERT_FAILED in error.fields)) throw error;
+    return await send(settings); // Kvorum 0.4 lacks the parameter.
+  } finally {
+    void refreshAll();
+  }
+}
+
+/** Changes settings without a task. Ends when the page has the new values and digest for the next edit. */
 export async function setOptions(guest: GuestPlace, settings: Settings): Promise<void> {
-  await call("PUT", `${guestPath(guest)}/config`, settings).finally(() => void refreshAll());
+  await sendSettings(settings, (parameters) => call("PUT", `${guestPath(guest)}/config`, parameters));
+  await Promise.all(["pending", "config"].map((key) => reread([key, guest.vmid, guest.node])));
 }
 
 /** Replaces a guest's tags with what `change` makes of the present ones. */
@@ -109,7 +124,10 @@ export async function changeTags(guest: GuestPlace, change: (tags: string) => st
 
 /** Makes a change that may create or remove volumes. Returns its task's UPID; a container's has no task. */
 export async function setDevices(guest: GuestPlace, settings: Settings): Promise<string | undefined> {
-  if (guest.type === "qemu") return startTask("POST", `${vmPath(guest.node, guest.vmid)}/config`, settings);
+  if (guest.type === "qemu")
+    return sendSettings(settings, (parameters) =>
+      call("POST", `${vmPath(guest.node, guest.vmid)}/config`, parameters),
+    );
   await setOptions(guest, settings);
 }
 

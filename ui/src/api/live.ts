@@ -63,6 +63,16 @@ export function outdate(filters: QueryFilters): Promise<void> {
   return liveData.invalidateQueries(filters);
 }
 
+/** Waits until an answer that has just been outdated is back, even if no view shows it now. */
+export async function reread(queryKey: readonly unknown[]): Promise<void> {
+  // An event may replace the request that is awaited.
+  for (let tries = 0; tries < GUEST_RETRIES; tries += 1) {
+    const state = liveData.getQueryState(queryKey);
+    if (!state?.isInvalidated || state.status === "error") return;
+    await liveData.refetchQueries({ queryKey }, { cancelRefetch: false });
+  }
+}
+
 /** Keeps all data up to date until the returned function is called. */
 export function keepFresh(): () => void {
   return listen({ events: applyEvents, refetch: () => void refreshAll(), retry: retryFailed });

@@ -1,8 +1,9 @@
-/** Collects the warnings that the user's changes have caused, until they are dismissed. */
+/** Collects the warnings that the user's changes have caused, until they end. */
 
 import { useSyncExternalStore } from "react";
 import { loadSentences } from "../errors/sentences";
 import { currentLanguage } from "../i18n/current";
+import { forPage } from "../i18n/serverText";
 import type { Cause } from "./client";
 
 /** An answer with warnings. */
@@ -22,12 +23,29 @@ export async function readWarnings({ warnings = [], warning_causes: causes }: Wa
   const sentenceFor = causes && (await loadSentences());
   return warnings.map((text) => {
     const cause = causes?.[text];
-    return { text: (cause && sentenceFor?.(cause, currentLanguage())) ?? text, cause };
+    return { text: (cause && sentenceFor?.(cause, currentLanguage())) ?? forPage(text), cause };
   });
 }
 
-/** A warning that the page shows. `since` is in ms. */
-export type ShownWarning = Warning & { since: number };
+/** A warning that the page shows. `since` is in ms. `setting` is the path of the PUT that has caused it. */
+export type ShownWarning = Warning & { since: number; setting: string | undefined };
+
+/** The codes that get no box: a dialog has said it before, a view shows it in place, or nothing is to be done. */
+const QUIET = new Set<string | undefined>([
+  "change-pending",
+  "ha-replica-pending",
+  "image-not-refreshed",
+  "node-not-shut-down",
+  "restore-point-removed",
+  "storage-untested",
+  "sync-ended",
+  "sync-pending",
+  "sync-without-trim",
+  "third-vote-removed",
+]);
+export const needsUser = ({ cause }: Warning): boolean => !QUIET.has(cause?.code);
+/** A dialog may open another view when it closes. Its warnings belong to that view. */
+const UNREAD_MS = 1000;
 
 let warnings: readonly ShownWarning[] = [];
 const listeners = new Set<() => void>();
@@ -44,8 +62,9 @@ function subscribe(listener: () => void): () => void {
   return () => listeners.delete(listener);
 }
 
-export function addWarnings(added: readonly Warning[]): void {
-  const all = [...warnings, ...added.map((warning) => ({ ...warning, since: Date.now() }))];
+export function addWarnings(found: readonly Warning[], setting?: string): void {
+  const added = found.filter(needsUser);
+  const all = [...warnings, ...added.map((warning) => ({ ...warning, since: Date.now(), setting }))];
   if (added.length > 0) setWarnings([...new Map(all.map((warning) => [warning.text, warning])).values()]);
 }
 
@@ -55,11 +74,21 @@ export function removeWarnings(ended: readonly ShownWarning[]): void {
 
 export const dismissWarnings = (): void => setWarnings([]);
 
-/** Takes note of the answer to a change. */
-export async function noteAnswer(answer: Warned & { data?: unknown }): Promise<void> {
+/** Ends the warnings of the view that the user leaves. The list of problems has those that last, but no key. */
+export const leaveWarnings = (): void =>
+  removeWarnings(
+    warnings.filter(({ since, cause }) => since + UNREAD_MS < Date.now() && cause?.code !== "key-to-save"),
+  );
+
+/** Ends the warnings about a guest's HA, because the user has agreed to the loss before the change. */
+export const acceptGaps = (vmid: number): void =>
+  removeWarnings(warnings.filter(({ cause }) => cause?.code.startsWith("ha-") && cause.values.vmid === vmid));
+
+/** Takes note of the answer to a change. Its warnings replace those of an earlier change of `setting`. */
+export async function noteAnswer(answer: Warned & { data?: unknown }, setting?: string): Promise<void> {
   if (typeof answer.data === "string" && answer.data.startsWith("UPID:")) startedTasks.add(answer.data);
-  // The page marks a pending change beside its setting.
-  addWarnings((await readWarnings(answer)).filter(({ cause }) => cause?.code !== "change-pending"));
+  if (setting !== undefined) removeWarnings(warnings.filter((warning) => warning.setting === setting));
+  addWarnings(await readWarnings(answer), setting);
 }
 
 export const useWarnings = (): readonly ShownWarning[] => useSyncExternalStore(subscribe, () => warnings);

@@ -5,7 +5,7 @@ import { useDevice } from "../api/cluster";
 import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { useSession } from "../api/session";
 import { QuorumCard } from "../datacenter/QuorumCard";
-import { cautions, readQuorum } from "../datacenter/quorum";
+import { cautions, hasOneLink, readQuorum } from "../datacenter/quorum";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
 import { useChangeRefusal } from "../shell/ListPanel";
@@ -92,6 +92,7 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
               onVotes={(member) => setOpen({ dialog: "votes", member })}
               onRemove={(member) => setOpen({ dialog: "remove", member })}
             />
+            {hasOneLink(quorum) && <p className="kv-quiet kv-spaced">{t.caution["one-link"]()}</p>}
           </Panel>
           <QuorumCard
             cluster={cluster}
@@ -153,7 +154,7 @@ function OpenDialog({ open, local, cluster, quorum, refused, onClose }: OpenDial
     case "setup":
       return <SetupDialog onClose={onClose} />;
     case "remove-device":
-      return <RemoveDeviceDialog onClose={onClose} />;
+      return <RemoveDeviceDialog isThirdVote={cluster.nodes.length === 2} onClose={onClose} />;
     case "votes":
       return <VotesDialog member={open.member} quorum={quorum} onClose={onClose} />;
     case "remove":

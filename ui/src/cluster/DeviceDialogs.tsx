@@ -194,7 +194,7 @@ function Commands({ upid }: { upid: string }) {
   );
 }
 
-export function RemoveDeviceDialog({ onClose }: { onClose: () => void }) {
+export function RemoveDeviceDialog({ isThirdVote, onClose }: { isThirdVote: boolean; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { attempt, ...state } = useAttempt();
@@ -213,6 +213,7 @@ export function RemoveDeviceDialog({ onClose }: { onClose: () => void }) {
       onClose={onClose}
     >
       <p>{t.device.removeText}</p>
+      {isThirdVote && <p>{t.device.lastTwo}</p>}
     </Dialog>
   );
 }

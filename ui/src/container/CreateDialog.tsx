@@ -45,7 +45,7 @@ export function CreateDialog({ cluster, node: firstNode, source, onClose }: Prop
   const [node, setNode] = useState(firstNode);
   const [vmid, setVmid] = useState("");
   const templates = useTemplates(node, source === undefined);
-  const { fields, proposed } = useFormFields(cluster, node, templates.field);
+  const { fields, proposed, formatOn } = useFormFields(cluster, node, templates.field);
   const isOpen = useRef(true);
   useEffect(() => {
     isOpen.current = true;
@@ -59,7 +59,8 @@ export function CreateDialog({ cluster, node: firstNode, source, onClose }: Prop
       if (!(await succeeds(node, upid, () => isOpen.current))) return;
       ostemplate = `${templates.storage}:vztmpl/${ostemplate}`;
     }
-    follow(await createGuest(node, { ...settingsOf(values), ostemplate }, "lxc"));
+    const settings = settingsOf(values, formatOn(values.storage ?? ""));
+    follow(await createGuest(node, { ...settings, ostemplate }, "lxc"));
     goTo({ view: "guest", vmid: Number(values.vmid) });
   };
   return (
@@ -119,7 +120,7 @@ function useFormFields(cluster: Cluster, node: string, template: (value?: string
   const t = useText();
   const { create: c } = useContainerText();
   const may = useRights();
-  const { fields: shared, proposed } = useFields(node);
+  const { fields: shared, proposed, formatOn } = useFields(node);
   const nodes = cluster.nodes.filter(({ state }) => state !== "offline").map(({ name }) => name);
   const pools = (usePools().data ?? [])
     .map(({ poolid }) => poolid)
@@ -168,5 +169,5 @@ function useFormFields(cluster: Cluster, node: string, template: (value?: string
     { name: "onboot", label: t.options.names.onboot, kind: "check", ...rare },
     { name: "start", label: t.wizard.start, kind: "check", ...rare },
   ];
-  return { fields, proposed: { ...proposed, pool: (needsPool && pools[0]) || "" } };
+  return { fields, formatOn, proposed: { ...proposed, pool: (needsPool && pools[0]) || "" } };
 }

@@ -100,7 +100,7 @@ function Limits(props: Props) {
 
 function Mount(props: Props) {
   const { fields: f } = useContainerText();
-  const { fields, proposed } = useFields(props.guest.node);
+  const { fields, proposed, formatOn } = useFields(props.guest.node);
   const { key, before, toSettings } = useSetting(props, "mp", "volume");
   const isBound = props.form === "bind";
   const isNewVolume = !isBound && props.editedKey === undefined;
@@ -132,7 +132,7 @@ function Mount(props: Props) {
         toSettings({
           ...options,
           ...(isBound ? { shared: flag(shared) } : { backup: flag(backup) }),
-          ...(isNewVolume && { volume: `${storage}:${gib}`, backup: "1" }),
+          ...(isNewVolume && { volume: `${storage}:${gib}`, backup: "1", format: formatOn(storage) }),
           ...(owners !== undefined && { idmap: owners === "1" ? "passthrough" : "" }),
           ro: flag(ro),
           previous: "", // only an unused volume has this mark

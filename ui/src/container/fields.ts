@@ -1,6 +1,7 @@
 /** The fields that the dialogs for a new container and for its devices share. */
 
 import { useBridges, useStorages } from "../api/guest";
+import { useDefaultFormat } from "../hardware/defaultFormat";
 import { bridgesOf, storagesFor } from "../hardware/disk";
 import { useContainerText } from "../i18n/containers";
 import { useLanguage } from "../i18n/text";
@@ -8,12 +9,13 @@ import { bytes } from "../i18n/units";
 import { plain } from "../shell/fields";
 import type { FieldSpec } from "../shell/FormDialog";
 
-/** Returns the fields by their names, and the storage and bridge to propose on a node. */
+/** Returns the fields by their names, the storage and bridge to propose, and the formats of new volumes. */
 export function useFields(node: string) {
   const { t, language } = useLanguage();
   const { fields: f, create, noBridge } = useContainerText();
   const answer = useStorages(node);
-  const storages = storagesFor(answer.data, "rootdir");
+  const { formatOn, isKnown } = useDefaultFormat(node);
+  const storages = storagesFor(isKnown ? answer.data : undefined, "rootdir");
   const bridges = bridgesOf(useBridges(node).data)
     .map(({ iface }) => iface)
     .sort();
@@ -27,7 +29,8 @@ export function useFields(node: string) {
         value: storage,
         label: avail === undefined ? storage : t.hardware.withRoom(storage, bytes(avail, language)),
       })),
-      hint: answer.data && storages.length === 0 ? t.hardware.noStorage(node) : answer.error?.message,
+      hint:
+        isKnown && answer.data && storages.length === 0 ? t.hardware.noStorage(node) : answer.error?.message,
       isRequired: true,
       ...half,
     },
@@ -48,5 +51,5 @@ export function useFields(node: string) {
   } satisfies Record<string, FieldSpec>;
   // A storage for disks alone is usually the one that is meant for guests.
   const usual = storages.find(({ content }) => !/iso|vztmpl|backup/.test(content)) ?? storages[0];
-  return { fields, proposed: { storage: usual?.storage ?? "", bridge: bridges[0] ?? "" } };
+  return { fields, formatOn, proposed: { storage: usual?.storage ?? "", bridge: bridges[0] ?? "" } };
 }

@@ -98,12 +98,12 @@ export const isImage = (template = ""): boolean => template.endsWith(".tar");
 export const isStatic = (address = ""): boolean => /\d/.test(address);
 
 /** Returns the parameters that create a container from the dialog's values. */
-export function settingsOf(values: Values): Settings {
+export function settingsOf(values: Values, format: string): Settings {
   const { storage = "", gib = "", bridge, ip, gw, tag, nesting, ...rest } = values;
   const card = printProperties({ name: "eth0", bridge, ip, gw, tag }, "");
   return {
     ...Object.fromEntries(Object.entries(rest).filter(([name, value]) => value !== "" && name !== "node")),
-    rootfs: `${storage}:${gib}`,
+    rootfs: printProperties({ volume: `${storage}:${gib}`, format }, "volume"),
     net0: bridge ? card : undefined,
     features: nesting === "1" ? "nesting=1" : undefined,
   };

@@ -152,6 +152,7 @@ describe("what the server adds", () => {
 
   test("a known warning is translated, and an unknown one keeps the server's text", () => {
     const cautions = [
+      { kind: "one-link", sentence: "Advice is no warning." },
       { kind: "heavy-node", sentence: "a has 3 of 5 votes: …", node: "a" },
       { kind: "toString", sentence: "Something new." },
     ];

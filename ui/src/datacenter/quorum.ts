@@ -130,12 +130,16 @@ export function explainQuorum(quorum: Quorum, t: Dictionary): string[] {
   ];
 }
 
+/** Returns whether a second link is advisable. That is no warning, so only the table of links says it. */
+export const hasOneLink = ({ answer }: Quorum): boolean =>
+  answer?.cautions?.some(({ kind }) => kind === "one-link") ?? false;
+
 /**
  * Returns the warnings about the cluster's votes.
  * A warning without a translation keeps the server's English text.
  */
 export function cautions(quorum: Quorum, t: Dictionary): string[] {
-  const warnings = quorum.answer?.cautions;
+  const warnings = quorum.answer?.cautions?.filter(({ kind }) => kind !== "one-link");
   if (!warnings) return isEvenPair(quorum) ? [t.quorum.twoNodes] : [];
   const translations = t.caution as Readonly<Record<string, ((facts: CautionFacts) => string) | undefined>>;
   return warnings.map(({ kind, sentence, node = "" }) => {

@@ -1,4 +1,4 @@
-/** Shows the warnings about the user's changes above every view, until they end or the user dismisses them. */
+/** Shows the warnings about the user's changes until they end, or the user leaves the view. */
 
 import { useEffect, useRef } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
@@ -10,6 +10,7 @@ import { useVerdicts, type Verdict } from "../api/verdicts";
 import {
   addWarnings,
   dismissWarnings,
+  leaveWarnings,
   removeWarnings,
   startedTasks,
   useWarnings,
@@ -17,18 +18,14 @@ import {
   type Warning,
 } from "../api/warnings";
 import { currentLanguage } from "../i18n/current";
+import { forPage } from "../i18n/serverText";
 import { useText } from "../i18n/text";
+import { hrefOf, useRoute } from "../shell/route";
 import { taskState } from "../tasks/model";
 import { loadSentences } from "./sentences";
 
 const PREFIX = "WARN: ";
 const isRecoverable = ({ ha }: Verdict) => ha.some(({ code }) => code === "ha-starts" || code === "ha-moves");
-/** The warnings about gaps that a replication may close by itself, each with the test for its end. */
-const GAP_ENDS = new Map<string | undefined, (verdict: Verdict) => boolean>([
-  ["ha-stays-off", isRecoverable],
-  ["ha-replica-pending", isRecoverable],
-  ["sync-pending", ({ replica }) => replica.every(({ code }) => code !== "replica-alone")],
-]);
 /** A warning may come a moment before its gap, so an earlier verdict does not count. */
 const SETTLE_MS = 5000;
 
@@ -49,7 +46,10 @@ export function Warnings() {
     box.current?.scrollIntoView({ block: "nearest" });
   }, [warnings]);
   useEffect(() => dismissWarnings, []); // The next user must not see them.
-  const gaps = warnings.filter(({ cause }) => GAP_ENDS.has(cause?.code));
+  const view = hrefOf(useRoute());
+  useEffect(leaveWarnings, [view]);
+  // A replication may close these gaps by itself.
+  const gaps = warnings.filter(({ cause }) => cause?.code === "ha-stays-off");
   return warnings.length === 0 ? null : (
     <section className="kv-warnings" aria-label={t.errors.warnings} ref={box}>
       <Alert
@@ -73,7 +73,7 @@ function GapWatch({ gaps }: { gaps: readonly ShownWarning[] }) {
   const { data, dataUpdatedAt } = useVerdicts(gaps.length === 1 ? vmidOf(gaps[0]) : undefined);
   useEffect(() => {
     const hasEnded = (gap: Warning) =>
-      data?.some((verdict) => verdict.vmid === vmidOf(gap) && GAP_ENDS.get(gap.cause?.code)?.(verdict));
+      data?.some((verdict) => verdict.vmid === vmidOf(gap) && isRecoverable(verdict));
     removeWarnings(gaps.filter((gap) => dataUpdatedAt >= gap.since + SETTLE_MS && hasEnded(gap)));
   }, [gaps, data, dataUpdatedAt]);
   return null;
@@ -86,7 +86,7 @@ async function warningsOf({ node, upid }: TaskRow): Promise<Warning[]> {
   const warnings = lines.filter((line) => line.t.startsWith(PREFIX));
   const sentenceFor = warnings.some(({ cause }) => cause) ? await loadSentences() : undefined;
   return warnings.map(({ t: line, cause }) => ({
-    text: (cause && sentenceFor?.(cause, currentLanguage())) ?? line.slice(PREFIX.length),
+    text: (cause && sentenceFor?.(cause, currentLanguage())) ?? forPage(line.slice(PREFIX.length)),
     cause,
   }));
 }

@@ -7,7 +7,6 @@ import {
   guestPlace,
   hostPlace,
   optionsQuery,
-  switchCard,
   useGuestStatus,
   useHits,
   useNodeStatuses,
@@ -18,13 +17,14 @@ import { useRights } from "../api/rights";
 import { useFirewallText } from "../i18n/firewall";
 import { useChangeRefusal } from "../shell/ListPanel";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
-import { useChanges, WithChanges } from "./changes";
+import { WithChanges } from "./changes";
+import { GuestSwitch } from "./GuestSwitch";
 import { LogPanel } from "./Log";
 import { judgeGuest, judgeNodes, type NodeReport } from "./model";
 import { AliasesAndSets, Groups } from "./Names";
 import { QuestionPanel, useQuestion } from "./Question";
 import { RulesPanel } from "./Rules";
-import { ClusterSwitch, FileSwitch, GuestSwitch, StatusPanel, Switch } from "./Status";
+import { ClusterSwitch, FileSwitch, StatusPanel } from "./Status";
 import { TrialNotice } from "./Trial";
 import "./firewall.css";
 
@@ -168,11 +168,9 @@ export function GuestFirewall({ guest, cluster, refused }: GuestProps) {
         error={error ?? (isReachable ? answer.error : null)}
         {...{ place, options, judgement, refused }}
       >
-        {status && <ClusterSwitch state={status.cluster} refused={clusterRefused} />}
-        {options && <GuestSwitch name={labelOf(guest)} {...{ place, options, refused }} />}
-        {status?.cards.map(({ key, filter }) => (
-          <CardSwitch key={key} card={key} isOn={filter !== "off"} guest={guest} refused={refused} />
-        ))}
+        {options && (!isReachable || !answer.isPending) && (
+          <GuestSwitch {...{ guest, status, options, refused, clusterRefused }} />
+        )}
       </StatusPanel>
       <RulesPanel
         title={f.rules.guest}
@@ -187,22 +185,5 @@ export function GuestFirewall({ guest, cluster, refused }: GuestProps) {
       {isReachable && mayReadLog && <LogPanel {...{ place, options, refused }} />}
       <AliasesAndSets place={place} refused={refused} />
     </WithChanges>
-  );
-}
-
-function CardSwitch({
-  guest,
-  card,
-  isOn,
-  refused,
-}: Omit<GuestProps, "cluster"> & { card: string; isOn: boolean }) {
-  const { make } = useChanges();
-  return (
-    <Switch
-      name={useFirewallText().switches.card(card)}
-      state={isOn ? "on" : "off"}
-      refused={refused}
-      onSwitch={(on) => make(guestPlace(guest), () => switchCard(guest, card, on))}
-    />
   );
 }

@@ -102,28 +102,3 @@ export function FileSwitch({ place, ...props }: Omit<SwitchProps, "onSwitch"> & 
 export function ClusterSwitch(props: Pick<SwitchProps, "state" | "refused">) {
   return <FileSwitch {...props} place={CLUSTER} name={useText().datacenter} />;
 }
-
-/** A guest's switch. Its question also asks about DHCP, without which many guests would lose their address. */
-export function GuestSwitch({
-  place,
-  options,
-  ...props
-}: Pick<SwitchProps, "name" | "refused"> & { place: Place; options: Options }) {
-  const f = useFirewallText();
-  const { open } = useChanges();
-  if (options.enable) return <FileSwitch {...props} place={place} state="on" />;
-  const ask = () =>
-    open(
-      <ChangeDialog
-        place={place}
-        title={f.switches.onTitle(props.name)}
-        submit={f.switches.turnOn}
-        initial={{ dhcp: String(options.dhcp ?? 1) }}
-        fields={() => [{ name: "dhcp", label: f.options.dhcp, kind: "check" }]}
-        send={(values) => requests.setOptions(place, { ...values, enable: 1 })}
-      >
-        <p>{f.switches.onText.guest}</p>
-      </ChangeDialog>,
-    );
-  return <Switch {...props} state="off" onSwitch={ask} />;
-}

@@ -62,7 +62,11 @@ export function judgeNodes(reports: readonly NodeReport[], cluster: Switch, f: F
   return { result: isUnsure ? "unknown" : "open", sentences };
 }
 
-/** Judges a guest on `node`. The sentences name every switch that is off. */
+/** Returns whether the switches of the datacenter, of the guest and of one of its cards are on. */
+export const isSwitchedOn = ({ cluster, enabled, cards }: GuestStatus): boolean =>
+  cluster === "on" && Boolean(enabled) && cards.some(({ filter }) => filter !== "off");
+
+/** Judges a guest on `node`. If the guest asks for a filter, the sentences say what keeps it from working. */
 export function judgeGuest(status: GuestStatus, node: string, f: FirewallText): Judgement {
   const { state, cluster, enabled, cards } = status;
   const keys = (filter: string) =>
@@ -72,9 +76,10 @@ export function judgeGuest(status: GuestStatus, node: string, f: FirewallText): 
       .join(", ");
   const about = (filter: keyof FirewallText["status"]["cards"]) =>
     keys(filter) ? [f.status.cards[filter](keys(filter))] : [];
-  const isSwitchedOn = cluster === "on" && enabled && keys("on") !== "";
   const refused = refusals(status, f);
-  const isInForce = isSwitchedOn && state === "running" && refused.length === 0;
+  if (!enabled && state !== "failed" && refused.length + status["outdated-files"].length === 0)
+    return { result: "open", sentences: [f.status.guestOff] };
+  const isInForce = isSwitchedOn(status) && keys("on") !== "" && state === "running" && refused.length === 0;
   const sentences = [
     ...refused,
     ...(isInForce ? about("on") : []),

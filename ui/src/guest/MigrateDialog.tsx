@@ -6,8 +6,7 @@ import { migrate } from "../api/actions";
 import { useHaRules } from "../api/ha";
 import { useGuestConfig, useMigrationCheck } from "../api/live";
 import { useGuestJobs } from "../api/replication";
-import type { Finding } from "../api/types";
-import { findingText } from "../i18n/findings";
+import { cautionsAt, findingText } from "../i18n/findings";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -48,6 +47,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const disks = localDisks(check);
   const resources = check?.local_resources ?? [];
   const isBlocked = localCds(check, config).length > 0 || (online && resources.length > 0);
+  const cautions = target ? cautionsAt(target.name, check, language) : [];
 
   const submit = () =>
     attempt(async () => {
@@ -115,72 +115,17 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
         ))}
         {targets.length === 0 && <p className="kv-quiet">{t.migrate.noTarget}</p>}
       </FormGroup>
-      {target && (
-        <>
-          <Findings
-            kind="found"
-            node={target.name}
-            title={t.migrate.warnings(target.name)}
-            findings={check?.warnings?.[target.name]}
-          />
-          <Findings
-            kind="unknown"
-            node={target.name}
-            title={t.migrate.unchecked(target.name)}
-            findings={check?.unknown?.[target.name]}
-          />
-        </>
+      {cautions.length > 0 && target && (
+        <Alert isInline variant="warning" title={t.migrate.warnings(target.name)}>
+          {cautions.map((text) => (
+            <p key={text}>{text}</p>
+          ))}
+        </Alert>
       )}
-      <FormGroup role="radiogroup" fieldId="mode" label={t.migrate.mode} isStack>
-        <Radio
-          id="mode-online"
-          name="mode"
-          label={t.migrate.online}
-          description={online ? t.migrate.onlineText : t.migrate.onlineNeedsRunning}
-          isDisabled={!online}
-          isChecked={online}
-          readOnly
-        />
-        <Radio
-          id="mode-offline"
-          name="mode"
-          label={t.migrate.offline}
-          description={online ? t.migrate.offlineNeedsStopped : t.migrate.offlineText}
-          isDisabled={online}
-          isChecked={!online}
-          readOnly
-        />
-      </FormGroup>
-      {disks.length > 0 && target && (
-        <Alert
-          isInline
-          isPlain
-          variant="info"
-          title={
-            replicas.includes(target.name)
-              ? t.migrate.usesReplica(target.name)
-              : t.migrate.localDisks(disks.join(", "))
-          }
-        />
-      )}
+      <p className="kv-quiet">
+        {online ? t.migrate.onlineText : t.migrate.offlineText}{" "}
+        {target && disks.length > 0 && !replicas.includes(target.name) && t.migrate.localDisks}
+      </p>
     </Dialog>
-  );
-}
-
-interface FindingsProps {
-  kind: "found" | "unknown";
-  node: string;
-  title: string;
-  findings: readonly Finding[] | undefined;
-}
-
-function Findings({ kind, node, title, findings = [] }: FindingsProps) {
-  const { language } = useLanguage();
-  return findings.length === 0 ? null : (
-    <Alert isInline variant={kind === "found" ? "warning" : "info"} title={title}>
-      {findings.map((finding) => (
-        <p key={finding.message}>{findingText(finding, kind, node, language)}</p>
-      ))}
-    </Alert>
   );
 }

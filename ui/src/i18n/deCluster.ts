@@ -160,6 +160,8 @@ export const deCluster: Shape<typeof enCluster> = {
     setup: "QDevice einrichten",
     remove: "QDevice entfernen",
     removeTitle: "QDevice entfernen?",
+    lastTwo:
+      "Fällt danach einer der beiden Knoten aus, ist der andere schreibgeschützt, und HA startet keinen Gast.",
     removeText: "Stimmen und Quorum ändern sich sofort. Auf dem anderen Rechner ändert sich nichts.",
     address: "Adresse",
     addressHint:
@@ -217,7 +219,7 @@ export const deCluster: Shape<typeof enCluster> = {
     "even-split": (q) =>
       `Zerfallen die ${q.total} Stimmen in zwei Hälften, hat keine ein Quorum. Fügen Sie einen Knoten oder ein QDevice hinzu.`,
     "one-link": () =>
-      "Die Knoten haben nur einen Link: Ein defektes Kabel oder ein defekter Switch trennt den Cluster. Fügen Sie einen zweiten Link hinzu.",
+      "Tipp: Mit einem zweiten Link übersteht der Cluster ein defektes Kabel oder einen defekten Switch.",
     "two-node-option": () =>
       "In corosync.conf ist two_node gesetzt. Verlieren die beiden Knoten den Kontakt, gibt Corosync beiden ein Quorum, und Kvorum lässt dann keine Änderungen zu. Entfernen Sie two_node.",
     "last-man-standing": () =>

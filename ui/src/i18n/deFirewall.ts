@@ -66,6 +66,8 @@ export const deFirewall: FirewallText = {
     card: (card) => `Karte ${card}`,
     onTitle: (name) => `Firewall einschalten: ${name}`,
     offTitle: (name) => `Firewall ausschalten: ${name}`,
+    onlyGuest:
+      "Dafür wird die Firewall des Rechenzentrums eingeschaltet. Die Knoten und alle anderen Gäste bleiben ungefiltert.",
     onText: {
       cluster:
         "Die Regeln gelten sofort auf allen Knoten und für jeden Gast, dessen eigene Schalter an sind. Die Knoten erreichen einander weiterhin. Falls Sie sich aussperren würden, werden Sie vorher gewarnt.",

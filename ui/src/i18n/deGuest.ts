@@ -371,7 +371,10 @@ export const deGuest: Shape<typeof enGuest> = {
     disableOf: (target) => `Replikation nach ${target} deaktivieren`,
     remove: "Entfernen",
     removeOf: (target) => `Replikation nach ${target} entfernen`,
-    removeAsk: (id) => `Replikationsjob ${id} entfernen?`,
+    endsHa: "Ohne Replikat kann HA den Gast auf keinem anderen Knoten starten.",
+    endsSync: "Bei einem Failover fehlt dann alles seit der letzten Replikation.",
+    weakensHa:
+      "HA braucht dieses Replikat. Nach einem Ausfall fehlt dem Gast dann alles, was er ab jetzt schreibt, oder er bleibt aus.",
     removeText: "Das löscht auch die Kopie auf dem Zielknoten. Die VM ändert sich nicht.",
   },
   snapshots: {

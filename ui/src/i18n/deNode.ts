@@ -17,8 +17,8 @@ export const deNode: Shape<typeof enNode> = {
     },
     texts: {
       maintenance:
-        "HA verschiebt seine laufenden VMs auf andere Knoten und lässt sie dort, bis Sie die Wartung beenden.",
-      endMaintenance: "HA holt die VMs zurück, die es verschoben hat.",
+        "HA verschiebt seine laufenden Gäste auf andere Knoten und lässt sie dort, bis Sie die Wartung beenden.",
+      endMaintenance: "HA holt die Gäste zurück, die es verschoben hat. Container starten dabei neu.",
       reboot: "Nach dem Neustart startet der Knoten die Gäste, die mit ihm starten sollen.",
       shutdown: "Diese Seite kann den Knoten nicht wieder einschalten.",
     },
@@ -30,6 +30,7 @@ export const deNode: Shape<typeof enNode> = {
     othersRun: "Die Gäste auf den anderen Knoten laufen weiter.",
     shutDown: "Gäste, die stoppen",
     moves: "Gäste, die umziehen",
+    restarts: "Container, die anderswo neu starten",
     stays: "Gäste, die bleiben",
     alsoMove: {
       qemu: "Auch die VMs ohne HA verschieben. Sie laufen dabei weiter.",

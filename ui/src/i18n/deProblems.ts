@@ -50,7 +50,7 @@ export const deProblems: Shape<typeof enProblems> = {
   },
   problemTexts: {
     "read-only":
-      "Knoten {node} kann nichts ändern und keine Gäste starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
+      "Knoten {node} kann nichts ändern und keine Gäste starten: {reason}.|Die Ansicht Cluster zeigt, welche Knoten fehlen.",
     "store-down":
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
     "files-set-aside":
@@ -153,7 +153,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "no-bridge":
       "Knoten {node} hat keine Bridge. Seine Gäste erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
     "no-bridge-advised":
-      "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM mit „--net0 virtio“ ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erlaubt ein Kabelnetz weitere MAC-Adressen, führen Sie „pvenode network bridge --card KARTE“ aus.",
+      "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erlaubt ein Kabelnetz weitere MAC-Adressen, legen Sie unter Netzwerk eine Bridge an.",
     "bridge-blocked":
       "Die FORWARD-Policy von {program} auf {node} verwirft die Pakete der Gäste an {bridge}.|Führen Sie dort „{command}“ aus, auch bei jedem Start. Stammt die Policy von Docker, tragen Sie den Befehl mit „systemctl edit docker“ als ExecStartPre= unter [Service] ein.",
     "bridge-loses-guests":
@@ -213,7 +213,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "container-volume-hangs":
       "Das Volume {volume} von {guest} antwortet nicht.|Prüfen Sie den Storage. Ein Stopp verwirft, was der Container noch nicht geschrieben hat.",
     "container-volumes-lost":
-      "{guest} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage. Führen Sie danach 'pct stop {vmid}' oder 'pct unmount {vmid}' aus.",
+      "{guest} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage, und stoppen Sie dann den Container. Ist er schon aus, führen Sie 'pct unmount {vmid}' aus.",
     "backup-failed":
       "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":
@@ -235,7 +235,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-waiting": "{guest} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
     "ha-unprotected": "Fällt Knoten {node} aus, kann HA {guest} auf keinem anderen Knoten starten.|{reason}",
     "ha-replica-age":
-      "{guest} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie max_replica_age.",
+      "{guest} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie die Grenze.",
     "ha-no-room":
       "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für {guest}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
     "ha-old-replica":
@@ -356,7 +356,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "check-hangs":
       "Die Prüfung „{check}“ läuft auf {node} seit über {seconds} s, daher kann diese Liste unvollständig sein.|Suchen Sie die Festplatte oder den Server, auf den {node} wartet. Bleibt dieser Eintrag, führen Sie dort „systemctl restart pvedaemon“ aus.",
     "list-too-long":
-      "Es gibt mehr Probleme, als diese Liste fasst. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme. „pvenode problems --node KNOTEN“ zeigt die eines einzelnen Knotens.",
+      "Es gibt mehr Probleme, als diese Liste fasst. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme.",
     "guest-unchecked":
       "{guest} hat vielleicht Probleme, die sein Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
     "storage-unchecked":

@@ -160,6 +160,7 @@ export const enCluster = {
     setup: "Set Up QDevice",
     remove: "Remove QDevice",
     removeTitle: "Remove the QDevice?",
+    lastTwo: "If one of the two nodes fails after that, the other is read-only, and HA starts no guest.",
     removeText: "Votes and quorum change at once. Nothing changes on the other machine.",
     address: "Address",
     addressHint:
@@ -215,8 +216,7 @@ export const enCluster = {
       `The QDevice has so many of the ${q.total} votes that the nodes have no quorum without it, even if all of them are online. Set it up again.`,
     "even-split": (q: CautionFacts) =>
       `If the ${q.total} votes split into halves, neither half has quorum. Add a node or a QDevice.`,
-    "one-link": () =>
-      "The nodes have only one link: one broken cable or switch splits the cluster. Add a second link.",
+    "one-link": () => "Tip: with a second link, the cluster survives a broken cable or switch.",
     "two-node-option": () =>
       "two_node is set in corosync.conf. If the two nodes lose contact, Corosync gives both of them quorum, so Kvorum allows no changes then. Remove two_node.",
     "last-man-standing": () =>

@@ -56,6 +56,8 @@ export const enFirewall = {
     card: (card: string) => `Card ${card}`,
     onTitle: (name: string) => `Turn on the firewall: ${name}`,
     offTitle: (name: string) => `Turn off the firewall: ${name}`,
+    onlyGuest:
+      "The datacenter's firewall is turned on for this. The nodes and all other guests stay unfiltered.",
     onText: {
       cluster:
         "The rules take effect at once on all nodes, and for each guest whose own switches are on. The nodes still reach each other. If you would lock yourself out, you are warned first.",

@@ -364,7 +364,10 @@ export const enGuest = {
     disableOf: (target: string) => `Disable replication to ${target}`,
     remove: "Remove",
     removeOf: (target: string) => `Remove replication to ${target}`,
-    removeAsk: (id: string) => `Remove replication job ${id}?`,
+    endsHa: "Without a replica, HA can't start the guest on another node.",
+    endsSync: "A failover then loses the writes since the last replication.",
+    weakensHa:
+      "HA needs this replica. After a failure, the guest then lacks all writes from now on, or stays off.",
     removeText: "This also deletes the copy on the target node. The VM does not change.",
   },
   snapshots: {

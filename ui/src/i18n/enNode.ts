@@ -15,8 +15,8 @@ export const enNode = {
     },
     texts: {
       maintenance:
-        "HA moves its running VMs to other nodes, and keeps them there until you end the maintenance.",
-      endMaintenance: "HA moves the VMs back that it has moved away.",
+        "HA moves its running guests to other nodes, and keeps them there until you end the maintenance.",
+      endMaintenance: "HA moves the guests back that it has moved away. Containers restart for that.",
       reboot: "After the reboot, the node starts the guests that are set to start with it.",
       shutdown: "This page can't switch the node on again.",
     },
@@ -27,6 +27,7 @@ export const enNode = {
     othersRun: "The guests on the other nodes keep running.",
     shutDown: "Guests that shut down",
     moves: "Guests that move",
+    restarts: "Containers that restart on another node",
     stays: "Guests that stay",
     alsoMove: {
       qemu: "Also move the VMs outside HA. They keep running.",

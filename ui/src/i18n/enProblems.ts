@@ -52,6 +52,10 @@ export const enProblems = {
    * So English has only the sentences that name a guest, or a command for which the page has a control.
    */
   problemTexts: {
+    "read-only": "|The view Cluster says which nodes have to come back, or what else is wrong.",
+    "no-bridge-advised":
+      "|Without a bridge, a VM reaches the network but can't be reached, and a container has no network. If a wired network allows further MAC addresses, create a bridge under Network.",
+    "firewall-unconfirmed": "|Check the rules, then turn the firewall on or off.",
     "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
     "node-offline":
       "|Start {node}, or check its network. If it is lost for good, remove it from the cluster.",
@@ -118,7 +122,8 @@ export const enProblems = {
       "The file system on the volume {volume} of {guest} has had an error, and is now read-only.|Check whether its storage is full or has failed. A reboot then repairs it.",
     "container-volume-full":
       "The volume {key} of {guest} is {percent} % full.|Delete files in the container, or enlarge the volume under Resources.",
-    "container-volumes-lost": "{guest} has lost its volumes: {reason}.|",
+    "container-volumes-lost":
+      "{guest} has lost its volumes: {reason}.|Check their storage, then stop the container. If it is off, run 'pct unmount {vmid}'.",
     "replication-failed":
       "The replication of {guest} to node {target} failed: {reason}.|Mend the cause. The job tries again by itself.",
     "replica-differed":

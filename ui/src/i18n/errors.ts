@@ -4,6 +4,7 @@ import type { Cause } from "../api/client";
 import { deErrors } from "./deErrors";
 import { enErrors } from "./enErrors";
 import { fill } from "./fill";
+import { forPage } from "./serverText";
 import type { Language } from "./text";
 
 export type ErrorText = typeof enErrors;
@@ -15,5 +16,6 @@ export const isKnown = (code: string): code is ErrorCode => Object.hasOwn(enErro
 
 /** Returns the page's sentences for an error. Returns undefined if the code is unknown or lacks a value. */
 export function sentenceFor({ code, values }: Cause, language: Language): string | undefined {
-  return isKnown(code) ? fill(ERROR_TEXTS[language].sentences[code], values) : undefined;
+  const text = isKnown(code) ? fill(ERROR_TEXTS[language].sentences[code], values) : undefined;
+  return text && forPage(text);
 }

@@ -1,7 +1,8 @@
 /** The sentences for what the check before a migration finds. They load with its dialog. */
 
-import type { Finding } from "../api/types";
+import type { Finding, MigrationCheck } from "../api/types";
 import { fill } from "./fill";
+import { forPage } from "./serverText";
 import type { Language } from "./text";
 
 /** `found` is for obstacles and warnings, `unknown` for what could not be checked. Both are keyed by code. */
@@ -17,7 +18,6 @@ const en = {
     volume: "{node} does not find the disk {value} ({key}). Check that the storage is mounted there.",
     snippet: "{node} lacks the file {value} ({key}). Copy it there, or keep it on a shared storage.",
     device: "{key} is a device of the VM's node. Remove the device, or shut the VM down.",
-    "linked-clone": "The linked clone {value} ({key}) becomes a full copy, which takes more space.",
     "processor-vendor":
       "{node} has a processor of another vendor, so the VM may crash. Choose another node, or shut it down.",
     "unlisted-snapshot": `Snapshots of {key} – ${SERVERS}`,
@@ -37,8 +37,6 @@ const en = {
     device: "Check that {node} has the device of {key}.",
     mapping: "Check that the mapping {value} ({key}) works on {node}.",
     path: "Check that {node} has {value} ({key}), or move the data to a storage.",
-    processor: `Processor – ${SERVERS}`,
-    qemu: "The migration itself checks whether QEMU on {node} can take the VM.",
     unexamined: "{value} could not be examined. Snapshots and volumes that the VM does not list stay behind.",
   },
 };
@@ -53,7 +51,6 @@ const de: typeof en = {
     snippet:
       "Auf {node} fehlt die Datei {value} ({key}). Kopieren Sie sie dorthin oder auf ein gemeinsames Storage.",
     device: "{key} ist ein Gerät des jetzigen Knotens. Entfernen Sie es, oder fahren Sie die VM herunter.",
-    "linked-clone": "Der verknüpfte Klon {value} ({key}) wird zu einer vollen Kopie und braucht mehr Platz.",
     "processor-vendor":
       "{node} hat einen Prozessor eines anderen Herstellers, sodass die VM abstürzen kann. Wählen Sie einen anderen Knoten, oder fahren Sie die VM herunter.",
     "unlisted-snapshot": `{value} ({key}) hat fremde Snapshots, die nicht mitkommen. Details: ${SERVERS}`,
@@ -73,9 +70,6 @@ const de: typeof en = {
     device: "Prüfen Sie, ob das Gerät für {key} an {node} angeschlossen ist.",
     mapping: "Prüfen Sie, ob das Mapping {value} ({key}) auf {node} funktioniert.",
     path: "Prüfen Sie, ob es {value} ({key}) auf {node} gibt, oder verschieben Sie die Daten auf ein Storage.",
-    processor:
-      "Ob der Prozessor von {node} zur VM passt, zeigt sich erst bei der Migration oder beim nächsten Start.",
-    qemu: "Ob QEMU auf {node} die VM übernehmen kann, prüft erst die Migration.",
     unexamined:
       "{value} ließ sich nicht prüfen. Snapshots und Volumes, die die VM nicht nennt, bleiben zurück.",
   },
@@ -93,5 +87,23 @@ export function findingText(
   const sentences = SENTENCES[language][kind];
   const sentence = Object.hasOwn(sentences, finding.code) ? sentences[finding.code] : undefined;
   const values = Object.fromEntries(Object.entries({ ...finding, node }).filter(([, value]) => value !== ""));
-  return fill(sentence ?? SERVERS, values) ?? `${finding.message}; ${finding.remedy}.`;
+  return forPage(fill(sentence ?? SERVERS, values) ?? `${finding.message}; ${finding.remedy}.`);
+}
+
+/** The findings that ask nothing of the user. The migration itself checks space, QEMU and the processor. */
+const HARMLESS = { found: ["linked-clone"], unknown: ["qemu", "processor"] };
+
+/** Returns what the user should weigh or check before a migration to `node`. */
+export function cautionsAt(
+  node: string,
+  check: MigrationCheck | null | undefined,
+  language: Language,
+): string[] {
+  const texts = (kind: keyof Sentences, findings: readonly Finding[] = []) =>
+    findings
+      .filter(({ code }) => !HARMLESS[kind].includes(code))
+      .map((finding) => findingText(finding, kind, node, language));
+  return [
+    ...new Set([...texts("found", check?.warnings?.[node]), ...texts("unknown", check?.unknown?.[node])]),
+  ];
 }

@@ -11,7 +11,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
-import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { isVm, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 import { useEvacuation } from "./useEvacuation";
 import type { NodeAction } from "./refusal";
 
@@ -93,6 +93,10 @@ function MaintenanceDialog({ node, action, cluster, onClose }: Props) {
     !ha?.agents.some((agent) => agent.node === name && agent.state === "maintenance");
   const evacuation = useEvacuation(begins ? others : [], cluster.nodes.filter(isOpen));
   const { moving } = evacuation;
+  const fates = useOutlook().data?.find((row) => row.node === node.name)?.guests ?? [];
+  const tied = new Set(fates.filter(({ immovable }) => immovable).map(({ vmid }) => vmid));
+  const leaving = [...managed.filter(({ vmid }) => !tied.has(vmid)), ...moving];
+  const staying = [...managed, ...others].filter(({ vmid }) => !leaving.some((guest) => guest.vmid === vmid));
   const hasHa = ha?.agents.some(({ state: agent }) => agent !== "missing" && agent !== "offline") ?? true;
   // Without HA, a node has no state of maintenance, but its guests can still leave.
   const submit = async () => {
@@ -120,8 +124,9 @@ function MaintenanceDialog({ node, action, cluster, onClose }: Props) {
       {begins && (
         <Facts
           facts={[
-            [t.power.moves, named([...managed, ...moving]) || t.ha.outlook.nobody],
-            [t.power.stays, named(others.filter(({ vmid }) => !moving.some((guest) => guest.vmid === vmid)))],
+            [t.power.moves, leaving.length > 0 ? named(leaving.filter(isVm)) : t.ha.outlook.nobody],
+            [t.power.restarts, named(leaving.filter((guest) => !isVm(guest)))],
+            [t.power.stays, named(staying)],
           ]}
         />
       )}

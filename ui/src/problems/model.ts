@@ -5,6 +5,7 @@ import type { GuestAction } from "../guest/choices";
 import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import { fill } from "../i18n/fill";
+import { forPage } from "../i18n/serverText";
 import type { Route, Tab } from "../shell/route";
 import { isNamed, isOffline, isVm, labelOf, type Cluster, type Guest } from "../tree/model";
 
@@ -25,9 +26,15 @@ export function allProblems(
   const reported = new Set(rows.filter(({ code }) => HA_CODES.has(code)).map(({ object }) => object.id));
   const derived = (ha ? haProblems(ha, cluster, t) : []).filter(({ object }) => !reported.has(object.id));
   const guests = new Map(rows.length > 0 ? cluster.guests.map((guest) => [guest.vmid, guest]) : []);
-  const problems = [...rows.map((row) => translated(row, guests, t)), ...derived];
+  const problems = [...rows.map((row) => worded(translated(row, guests, t))), ...derived];
   return problems.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
 }
+
+const worded = (row: Problem): Problem => ({
+  ...row,
+  message: forPage(row.message),
+  remedy: forPage(row.remedy),
+});
 
 /** Fills the dictionary's sentences with the values. Keeps the server's sentences if anything is missing. */
 function translated(row: Problem, guests: ReadonlyMap<number, Guest>, t: Dictionary): Problem {

@@ -13,6 +13,7 @@ import {
   useReplication,
   type ReplicationRow,
 } from "../api/replication";
+import { acceptGaps } from "../api/warnings";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { bindMounts } from "../guest/mounts";
 import type { Refusal } from "../guest/refusal";
@@ -21,6 +22,7 @@ import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { Failure, Field, useAttempt } from "../shell/form";
+import { ConfirmDialog } from "../shell/FormDialog";
 import { laterDialog } from "../shell/later";
 import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
@@ -55,7 +57,8 @@ function Jobs({ guest, cluster, refusal }: Props) {
   const jobs = useReplication(guest.node, guest.vmid);
   const [adding, setAdding] = useState(false);
   const [editedJob, setEditedJob] = useState<ReplicationRow>();
-  const [jobToRemove, setJobToRemove] = useState<string>();
+  const [jobToRemove, setJobToRemove] = useState<ReplicationRow>();
+  const [jobToDisable, setJobToDisable] = useState<ReplicationRow>();
   const [migrateTo, setMigrateTo] = useState<string>();
   const onMigrate = refusal("VM.Migrate") === undefined ? setMigrateTo : undefined;
   const { failure, attempt } = useAttempt();
@@ -71,6 +74,15 @@ function Jobs({ guest, cluster, refusal }: Props) {
   if (jobs.data === undefined) return <Loading error={jobs.error} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
   const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
+  const working = jobs.data.filter((row) => !row.disable && row.remove_job === undefined);
+  const isLastForHa = ({ id }: ReplicationRow) =>
+    (guest.resource.hastate ?? "ignored") !== "ignored" && working.length === 1 && working[0]?.id === id;
+  const lossWithout = (row: ReplicationRow) =>
+    isLastForHa(row)
+      ? t.replication.endsHa
+      : row.mode === "sync" && working.length > 1
+        ? t.replication.endsSync
+        : "";
   const actionButton = (text: string, name: string, action: () => unknown) => (
     <Button
       variant="link"
@@ -121,10 +133,10 @@ function Jobs({ guest, cluster, refusal }: Props) {
                   {actionButton(
                     row.disable ? t.replication.enable : t.replication.disable,
                     row.disable ? t.replication.enableOf(row.target) : t.replication.disableOf(row.target),
-                    () => switchJob(row.id, Boolean(row.disable)),
+                    () => (isLastForHa(row) ? setJobToDisable(row) : switchJob(row.id, Boolean(row.disable))),
                   )}
                   {actionButton(t.replication.remove, t.replication.removeOf(row.target), () =>
-                    setJobToRemove(row.id),
+                    setJobToRemove(row),
                   )}
                 </span>
               </td>
@@ -160,7 +172,22 @@ function Jobs({ guest, cluster, refusal }: Props) {
         />
       )}
       {jobToRemove !== undefined && (
-        <RemoveDialog id={jobToRemove} onClose={() => setJobToRemove(undefined)} />
+        <ConfirmDialog
+          title={t.replication.removeOf(jobToRemove.target)}
+          text={`${t.replication.removeText} ${lossWithout(jobToRemove)}`}
+          submit={t.replication.remove}
+          run={() => removeJob(jobToRemove.id).then(() => isLastForHa(jobToRemove) && acceptGaps(guest.vmid))}
+          onClose={() => setJobToRemove(undefined)}
+        />
+      )}
+      {jobToDisable && (
+        <ConfirmDialog
+          title={t.replication.disableOf(jobToDisable.target)}
+          text={t.replication.weakensHa}
+          submit={t.replication.disable}
+          run={() => switchJob(jobToDisable.id, false).then(() => acceptGaps(guest.vmid))}
+          onClose={() => setJobToDisable(undefined)}
+        />
       )}
     </Panel>
   );
@@ -379,28 +406,6 @@ function JobDialog({
         hint={t.replication.rateHint}
         error={errors.rate}
       />
-    </Dialog>
-  );
-}
-
-function RemoveDialog({ id, onClose }: { id: string; onClose: () => void }) {
-  const t = useText();
-  const { failure, working, attempt } = useAttempt();
-  const submit = () =>
-    attempt(async () => {
-      await removeJob(id);
-      onClose();
-    });
-  return (
-    <Dialog
-      title={t.replication.removeAsk(id)}
-      attempt={{ failure, working }}
-      submit={t.replication.remove}
-      danger
-      onSubmit={() => void submit()}
-      onClose={onClose}
-    >
-      <p>{t.replication.removeText}</p>
     </Dialog>
   );
 }

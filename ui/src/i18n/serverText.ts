@@ -1,0 +1,40 @@
+/** Adapts the server's own sentences, which are written for a terminal, to the page. Pure. */
+
+/** The commands for which the page has a control. */
+const COMMANDS = [
+  "(qm|pct) (set|start|stop|shutdown|reboot|resume|migrate|unlock|resize|logs|disk move|move-volume)",
+  "pvesm (add|set(?! \\S+ --encryption-key)|status|list)",
+  "pvesr (status|run|schedule-now|update|enable|create-local-job|copies|delete-copy|recover)",
+  "pvecm (status|link|votes|delnode|qdevice|protect|protection|upgrade|notifications test)",
+  "pvenode (problems|updates|network bridge|acme|cert)",
+  "ha-manager (status|add|set|remove|rules)",
+  "pvesh (set|create|delete)",
+];
+const COMMAND = `\\b(?:${COMMANDS.join("|")})\\b`;
+const HAS_COMMAND = new RegExp(COMMAND);
+/** A command that only adds to what its sentence says in words. */
+const ASIDE = new RegExp(
+  ` \\('?${COMMAND}[^()]*\\)|(?<!once|[Rr]un)(?: (?:with|by) '${COMMAND}[^']*'|: ${COMMAND}.*)`,
+  "g",
+);
+const OPTIONS: readonly (readonly [RegExp, string])[] = [
+  [/\bvm:(?=\d+\b(?!\/))/g, "VM "],
+  [/\bct:(?=\d+\b(?!\/))/g, "CT "],
+  [/\b(?:its )?max_replica_age\b/g, "HA's limit on the replica's age"],
+  [/emove replicate=0 from/g, "eplicate"],
+  [/with replicate=0/g, "without replication"],
+  [/remove 'firewall=1' from the card/g, "turn off the card's firewall"],
+  [/add bridge=BRIDGE/g, "choose a bridge"],
+];
+
+/** Returns whether a text has a command, an option's name or an id that the page has its own words for. */
+export const hasInternals = (text: string): boolean =>
+  HAS_COMMAND.test(text) || OPTIONS.some(([pattern]) => text.search(pattern) >= 0);
+
+/** Returns a text without such internals. Its first clause always stays, and so do all other commands. */
+export function forPage(text: string): string {
+  if (!hasInternals(text)) return text;
+  const worded = OPTIONS.reduce((each, [name, words]) => each.replace(name, words), text.replace(ASIDE, ""));
+  const clauses = worded.split(/(?=[.;] |, or |\.$)/);
+  return clauses.filter((clause, index) => index === 0 || !HAS_COMMAND.test(clause)).join("");
+}
