@@ -20,7 +20,6 @@ from kvorum.protection.setup.planning import NODE_PATH
 from kvorum.selftest import guest, report, steps
 from kvorum.selftest.report import Place, Report, Row
 from kvorum.storage import StorageEntry, Storages
-from kvorum.tasks.remote import Report
 
 ANSWER_S, TASK_S, COUNT_S, POLL_S = 60.0, 300.0, 60.0, 0.1
 
