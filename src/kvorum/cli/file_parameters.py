@@ -17,6 +17,7 @@ from kvorum.cli.failures import UsageFailure
 _FROM_FILE = {
     ("pct", "ssh-public-keys"),
     ("qm", "sshkeys"),
+    ("pvecm", "keyfile"),
     ("pvesm", "encryption-key"),
     ("pvesm", "keyring"),
     ("pvesm", "master-pubkey"),
@@ -29,6 +30,7 @@ _MAX_FILE_BYTES = 1 << 20
 _ENCODED = {("qm", "sshkeys")}
 """Parameters whose content must be percent-encoded for the API."""
 _FILES = {
+    ("pvecm", "file"),
     ("pvecm", "key"),
     ("pvecm", "package"),
     ("pvenode", "archive"),
@@ -101,6 +103,8 @@ def _content(name: str, value: str) -> str:
     except (OSError, UnicodeDecodeError, RuntimeError) as error:
         if name == "encryption-key" and '"' in value:  # the message must not repeat a key
             raise UsageFailure(f"400 {name}: give the name of the key's file, or 'autogen'") from None
+        if name == "keyfile" and "=" in value:
+            raise UsageFailure(f"400 {name}: give the name of the key's file") from None
         if name == "data" and ("=" in value or "." not in value):  # it may be a secret
             raise UsageFailure(
                 f"400 {name}: give the name of a readable file with lines NAME=value"

@@ -47,7 +47,8 @@ API_QUIRKS = Feature("api-quirks", "The option 'api-quirks'", "0.5")
 DOTTED_VARIABLES = Feature("dotted-variables", "A variable with '.' or '-' in its name", "0.5")
 SELFTEST = Feature("selftest", "The self-test", "0.5")
 SECOND_COPIES = Feature("second-copies", "A second place for backups", "0.5")
-FEATURES = (SECOND_COPIES, DISK_STATES, API_QUIRKS, DOTTED_VARIABLES, SELFTEST)
+SETTINGS_BACKUP = Feature("settings-backup", "The backup of the cluster's settings", "0.5")
+FEATURES = (SECOND_COPIES, DISK_STATES, API_QUIRKS, DOTTED_VARIABLES, SELFTEST, SETTINGS_BACKUP)
 """The features that ``OLDEST_PEER`` lacks."""
 _EARLIER_FEATURES = (
     "signed-parameters", "high-availability", "compressed-records", "replication", "replicated-generations",

@@ -25,6 +25,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.node_options import node_option
 from kvorum.lifecycle.ordered import shut_down_in_order, start_in_order, starts_at_boot
 from kvorum.lifecycle.start_order import LONGEST_DELAY_S
+from kvorum.store import restore_marker
 from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
@@ -99,6 +100,9 @@ class HostGuests:
         try:
             await self._wait_for_quorum(task_log)
             await self.settle()
+            if restore_marker.is_paused(self._manager.store):
+                task_log.line(f"no guest starts at boot {restore_marker.UNTIL}")
+                return
             await self._wait_for_delay(task_log)
             # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry

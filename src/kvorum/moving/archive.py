@@ -76,10 +76,23 @@ def read(path: Path) -> Archive:
         raise KvorumError(f"'{path}' is damaged, or is no archive of before_move.py; {_ANEW}") from error
     except OSError as error:
         raise KvorumError(f"can't read '{path}': {error.strerror}; copy the archive to this node") from error
+    return _archive(path, files, not status.st_mode & 0o077)
+
+
+def unpacked(name: str, packed: bytes) -> Archive:
+    """Like ``read``, for an archive in memory."""
+    try:
+        data = gzip.GzipFile(fileobj=io.BytesIO(packed)).read(MAX_BYTES + 1)
+        return _archive(Path(name), _members(Path(name), data), True)
+    except (gzip.BadGzipFile, EOFError, zlib.error, tarfile.TarError, ValueError) as error:
+        raise KvorumError(f"'{name}' is damaged, or has more than {MAX_BYTES >> 20} MiB") from error
+
+
+def _archive(path: Path, files: Mapping[str, Saved], is_private: bool) -> Archive:
     manifest = _manifest(path, files)
     store = {name.removeprefix(_STORE): each.data for name, each in files.items() if name.startswith(_STORE)}
     others = {f"/{name}": each for name, each in files.items() if not name.startswith(_STORE)}
-    return Archive(manifest.node, manifest.time, store, others, not status.st_mode & 0o077)
+    return Archive(manifest.node, manifest.time, store, others, is_private)
 
 
 def _members(path: Path, data: bytes) -> dict[str, Saved]:

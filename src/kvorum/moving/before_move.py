@@ -138,27 +138,57 @@ class Section(NamedTuple):
     options: dict[str, str]
 
 
-class Server:
-    """The old server's files. Their names are relative to ``root``."""
+class System:
+    """Saves up to ``room`` bytes of a system's own files. Their names are relative to ``root``."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, room: int) -> None:
         self.root = root
         self.files: dict[str, Saved] = {}
         self.skipped: list[str] = []
-        self._room = MAX_OTHER_BYTES
-        self._save_configuration()
-        self.node = self._node()
-        self.storages = parse_storages(self.text("etc/pve/storage.cfg"), self.node)
-        self.mounts = [line.split()[:3] for line in self.read("proc/mounts").splitlines() if " /" in line]
-        for pattern in _OTHER_FILES.split():
-            for path in sorted(root.glob(pattern)):
-                self._save_others(path)
-        for storage in self.directories():
-            self._save_others(self.path(storage.options["path"]) / "snippets")
+        self._room = room
 
     def path(self, name: str) -> Path:
         """Returns where a path of the server is."""
         return self.root / name.lstrip("/")
+
+    def save(self, further: list[str]) -> None:
+        """Save the usual files, and some ``further`` files and folders."""
+        for pattern in _OTHER_FILES.split():
+            for path in sorted(self.root.glob(pattern)):
+                self._save_others(path)
+        for name in further:
+            self._save_others(self.path(name))
+
+    def _save_others(self, top: Path) -> None:
+        for path in walk(top) if top.is_dir() and not top.is_symlink() else [top]:
+            name = path.relative_to(self.root).as_posix()
+            try:
+                is_unit_link = path.is_symlink() and name.startswith("etc/systemd/system/")
+                if is_unit_link or not path.is_file():
+                    continue
+                with path.open("rb") as file:
+                    data = file.read(MAX_FILE_BYTES + 1)
+                if len(data) > min(MAX_FILE_BYTES, self._room):
+                    self.skipped.append(
+                        f"/{name} is too large for the archive ({size_of(path.stat().st_size)})"
+                    )
+                    continue
+                self._room -= len(data)
+                self.files[name] = Saved(data, stat.S_IMODE(path.stat().st_mode) & 0o777)
+            except OSError as error:
+                self.skipped.append(f"/{name} can't be read: {error.strerror}")
+
+
+class Server(System):
+    """The old server's files, with those of /etc/pve."""
+
+    def __init__(self, root: Path) -> None:
+        super().__init__(root, MAX_OTHER_BYTES)
+        self._save_configuration()
+        self.node = self._node()
+        self.storages = parse_storages(self.text("etc/pve/storage.cfg"), self.node)
+        self.mounts = [line.split()[:3] for line in self.read("proc/mounts").splitlines() if " /" in line]
+        self.save([f"{storage.options['path']}/snippets" for storage in self.directories()])
 
     def read(self, name: str) -> str:
         """Returns the text of a file that need not be saved, or "" if it can't be read."""
@@ -228,25 +258,6 @@ class Server:
                 f"this server's name '{name}' is none of those in /etc/pve/nodes: {', '.join(nodes)}."
             )
         return name if name in nodes else nodes[0]
-
-    def _save_others(self, top: Path) -> None:
-        for path in walk(top) if top.is_dir() and not top.is_symlink() else [top]:
-            name = path.relative_to(self.root).as_posix()
-            try:
-                is_unit_link = path.is_symlink() and name.startswith("etc/systemd/system/")
-                if is_unit_link or not path.is_file():
-                    continue
-                with path.open("rb") as file:
-                    data = file.read(MAX_FILE_BYTES + 1)
-                if len(data) > min(MAX_FILE_BYTES, self._room):
-                    self.skipped.append(
-                        f"/{name} is too large for the archive ({size_of(path.stat().st_size)})"
-                    )
-                    continue
-                self._room -= len(data)
-                self.files[name] = Saved(data, stat.S_IMODE(path.stat().st_mode) & 0o777)
-            except OSError as error:
-                self.skipped.append(f"/{name} can't be read: {error.strerror}")
 
 
 def walk(top: Path, strict: bool = False, mounts: frozenset[Path] = frozenset()) -> Iterator[Path]:
@@ -550,12 +561,15 @@ def report(server: Server) -> str:
 
 
 def pack(server: Server, text: str) -> bytes:
-    """Returns the archive, a tar file with gzip."""
-    now, buffer = int(time.time()), io.BytesIO()
-    manifest = json.dumps({"format": FORMAT, "node": server.node, "time": now})
-    own = {MANIFEST: Saved(f"{manifest}\n".encode(), 0o600), REPORT: Saved(text.encode(), 0o600)}
+    """Returns the server's archive, with the report ``text``."""
+    return packed(server.node, int(time.time()), {REPORT: Saved(text.encode(), 0o600), **server.files})
+
+
+def packed(node: str, now: int, files: dict[str, Saved]) -> bytes:
+    """Returns an archive, a tar file with gzip."""
+    manifest, buffer = json.dumps({"format": FORMAT, "node": node, "time": now}), io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
-        for name, saved in {**own, **server.files}.items():
+        for name, saved in {MANIFEST: Saved(f"{manifest}\n".encode(), 0o600), **files}.items():
             member = tarfile.TarInfo(name)
             member.size, member.mode, member.mtime = len(saved.data), saved.mode, now
             archive.addfile(member, io.BytesIO(saved.data))

@@ -30,6 +30,8 @@ from kvorum.store import File, Store
 RECORD = "nodes/{node}/priv/move-in.json"
 ORIGINS = "nodes/{node}/moved-in"
 """The names of the old nodes that have moved into a node, one in each line."""
+RESTORED = "nodes/{node}/priv/restored"
+"""During a cluster's restore: the node's former name, and then the surviving volumes that no guest uses."""
 CHECK = "move-in"
 _IN_PLACE = (Kind.RESIZE, Kind.BREAK_DISK_LOCKS)
 """The operations that may change another guest's volume without opening it, which would be refused."""
@@ -116,7 +118,17 @@ class Hold(Participant, Claimant):
 
     async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
         """Claims the volumes, so that no list of leftovers has them."""
-        return [
+        spare = [
+            Claim(
+                name=name, type=self.label, holder=node, elsewhere=node != self._store.node,
+                reason="it has survived the cluster's loss, and may have newer data than its guest",
+                remedy="finish the restore with 'pvecm settings release' first",
+            )
+            for node in self._store.names("nodes")
+            if (file := self._store.read(RESTORED.format(node=node)))
+            for name in file.text.split()[1:]
+        ]  # fmt: skip
+        return spare + [
             Claim(name=name, type=self.label, holder=held.node, reason=held.reason)
             for held in self._all()
             for name in held.move.volumes

@@ -31,7 +31,8 @@ class Part(Enum):
 class Plan:
     """Collects the lines of a plan. Names with the same label share a line."""
 
-    def __init__(self) -> None:
+    def __init__(self, headings: Mapping[Part, str] | None = None) -> None:
+        self._headings = headings or {}
         self._lines: dict[Part, dict[str, list[str]]] = {part: {} for part in Part}
 
     def add(self, part: Part, label: str, *names: object) -> None:
@@ -49,7 +50,7 @@ class Plan:
         """Yields the text's lines."""
         for part in Part:
             if lines := self.lines(part):
-                yield from (f"{part.value}:", *(f"  - {line}" for line in lines))
+                yield from (f"{self._headings.get(part, part.value)}:", *(f"  - {line}" for line in lines))
 
 
 @dataclass(slots=True)

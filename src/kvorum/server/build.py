@@ -217,6 +217,7 @@ def build(
         "components": components.running(
             "storage_checks", "ceph_health", "links", "rolling", "verdicts", "metrics", "acme"
         ),
+        "settings": components.running("settings_reminders"),
         "self-test": components.running("selftest"),
         "problems": _problems(base, machine, services.checks, manager, device),
     }

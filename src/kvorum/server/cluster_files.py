@@ -31,6 +31,7 @@ CLUSTER_FILES = ClusterFiles(
         "metrics": ["status.cfg"],
         "acme": ["priv/acme/plugins.cfg"],
         "moving": [],
+        "settings": [],
     }
 )
 

@@ -414,6 +414,25 @@ def selftest(base: Base) -> Part:
     return base.services.add(Sweeper, Sweeper(ctx, agent)).running()
 
 
+@component(files=["jobs.cfg", "priv/settings-key"])
+def settings_reminders(base: Base) -> None:
+    from kvorum.settings import record
+
+    store = base.store
+    changes = store.on_files("jobs.cfg", "storage.cfg", "priv/settings-key", "priv/restored", "paused-")
+    find = partial(record.problems, store, base.storages)
+    base.services.checks.add(record.CHECK, find, on=[changes, store.watch_membership])
+
+
+@component("settings", "backup.cluster_settings")
+def settings(base: Base) -> None:
+    from kvorum.backup.cluster_settings import ClusterSettings
+    from kvorum.settings.saving import Saver
+
+    saver = base.services.add(Saver, Saver(base.store, base.storages, base.peers, base.machine.root))
+    base.services.add(ClusterSettings, saver)
+
+
 @component("access.openid")
 def openid(base: Base) -> None:
     from kvorum.access.openid.provider import Providers

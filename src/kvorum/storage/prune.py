@@ -97,7 +97,7 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
             groups.setdefault((type, vmid, volume.identity or ORIGINAL), []).append((backup_time, volume))
     for (type, vmid, _), backups in groups.items():
         backups.sort(key=lambda backup: (_unix_time(backup[0]), backup[1].volid), reverse=True)
-        keep_indexes = _indexes_to_keep([backup_time for backup_time, _ in backups], rules)
+        keep_indexes = indexes_to_keep([backup_time for backup_time, _ in backups], rules)
         result += [
             Backup(
                 volume.volid,
@@ -111,7 +111,7 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
     return sorted(result, key=lambda backup: (backup.type, backup.vmid or 0, -backup.ctime, backup.volid))
 
 
-def _indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
+def indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
     """Returns the indexes of the backups to keep. ``times`` has the backups' times, newest first."""
     counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
     if not counts:

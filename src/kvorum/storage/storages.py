@@ -167,6 +167,18 @@ class Storages:
                 self._in_test.remove(entry)
             undo.pop_all()
 
+    @contextlib.asynccontextmanager
+    async def unsaved(self, view: Store) -> AsyncIterator[Storages]:
+        """Yields the storages of a view of the store that is not saved. Their mounts end with the block."""
+        others = Storages(view, self._paths, ())
+        self._in_test += (entries := others.config().entries)
+        try:
+            yield others
+        finally:
+            for entry in entries:
+                self._in_test.remove(entry)
+            await self.release_mounts()
+
     async def _test(
         self, entry: StorageEntry, secrets: Mapping[str, str], undo: contextlib.AsyncExitStack
     ) -> str:

@@ -616,6 +616,8 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/replication/{id}/rollback": "the VM stays locked until it is repeated",
     "POST /kvorum/nodes/{node}/restore-test": "a daemon dies in tests/system/backup/test_restore_test.py",
     "POST /kvorum/move-in": "a single write to the store; a repetition writes the missing snippets",
+    "POST /kvorum/cluster/settings/restore": "a repetition does the rest; test_lost_cluster.py",
+    "POST /kvorum/cluster/settings/release": "a single write to the store",
     "POST /kvorum/move-in/confirm": "a single write to the store",
     "POST /kvorum/cluster/adopt": "a single write to the store; test_adopt.py",
     **{

@@ -78,7 +78,7 @@ priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/clu
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 priv/ceph/{name}.secret
 mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
-firewall/consent firewall/trial.json
+firewall/consent firewall/trial.json priv/settings-key priv/settings-key.handed-out paused-after-restore
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf
 """
 """The files that contain no names of nodes or guests."""
@@ -91,6 +91,8 @@ RECORDS = (
     "cluster-update.json",
     "selftest-report.json",
     "selftest/{name}.json",
+    "priv/restored.json",
+    *(f"priv/restored/{name}" for name in ("{name}", "replication.cfg", "ha%2Fgroups.cfg", "ha%2Frules.cfg")),
 )
 """The files that record the past, and therefore keep former names."""
 

@@ -274,6 +274,7 @@ export interface Answers {
       "prune-backups"?: { [key: string]: number | string } | string;
       remove?: 0 | 1;
       "restore-test"?: 0 | 1;
+      settings?: 0 | 1;
       maxfiles?: number | string;
       fleecing?: { [key: string]: number | string } | string;
       performance?: { [key: string]: number | string } | string;
@@ -328,6 +329,7 @@ export interface Answers {
       "prune-backups"?: { [key: string]: number | string } | string;
       remove?: 0 | 1;
       "restore-test"?: 0 | 1;
+      settings?: 0 | 1;
       maxfiles?: number | string;
       fleecing?: { [key: string]: number | string } | string;
       performance?: { [key: string]: number | string } | string;
@@ -1754,6 +1756,12 @@ export interface Answers {
       text: string;
     };
   };
+  "GET /kvorum/cluster/settings": { data: Array<{ archive: string; storage: string; time: number }> };
+  "POST /kvorum/cluster/settings/export": { data: null };
+  "POST /kvorum/cluster/settings/key": { data: string };
+  "POST /kvorum/cluster/settings/plan": { data: string };
+  "POST /kvorum/cluster/settings/release": { data: string };
+  "POST /kvorum/cluster/settings/restore": { data: string };
   "POST /kvorum/cluster/shutdown": { data: string };
   "GET /kvorum/cluster/tokens": {
     data: Array<{ id: string; by: string; expires: number; state: string }>;

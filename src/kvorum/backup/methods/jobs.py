@@ -18,7 +18,7 @@ from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFil
 from kvorum.backup.vzdump.options import Second
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import SECOND_COPIES
+from kvorum.core.features import SECOND_COPIES, SETTINGS_BACKUP
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.config import GuestConfig
@@ -42,7 +42,7 @@ _SELECTIONS = (("vmid",), ("pool",), ("all", "exclude"))
 """The settings of each way to select guests."""
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
-                    "stdexcludes", "stop"})  # fmt: skip
+                    "settings", "stdexcludes", "stop"})  # fmt: skip
 _PLACES = frozenset({"storage", "dumpdir", "compress", "second-storage", "second-node"})
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 
@@ -317,6 +317,11 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise PermissionDenied(f"only root can set '{forbidden[0]}' of a backup job")
     if (pool := settings.get("pool")) and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
+    if settings.get("settings") == "1":
+        if "dumpdir" in settings:
+            raise ParameterError({"settings": "needs 'storage'; it can't be used with 'dumpdir'"})
+        if message := node_versions(ctx.store).missing_feature_message(SETTINGS_BACKUP):
+            ctx.warnings.append(f"{message} Until then, those nodes back up only their guests.")
     if "maxfiles" in settings:
         ctx.warnings.append(MAXFILES.format(settings["maxfiles"]))
 

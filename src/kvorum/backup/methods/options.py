@@ -172,6 +172,11 @@ class BackupParameters(Parameters):
             "Afterwards, test one backup: restore it as a VM without a network, start the VM, and remove it."
         ),
     )
+    cluster_settings: Boolean | None = Field(
+        None,
+        alias="settings",
+        description="Also back up /etc/pve and the nodes' own files, encrypted. See 'pvecm settings key'.",
+    )
     maxfiles: int | None = Field(None, ge=1, description="Has no effect: use 'prune-backups keep-last=N'.")
     fleecing: str | None = Field(
         None, description="Has no effect: fleecing is always on, with the overwritten data kept on the node."

@@ -12,7 +12,9 @@ from typing import cast
 from pydantic import Field
 
 from kvorum.access import read_users
+from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
+from kvorum.backup.jobs import backup_jobs, watch
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
@@ -48,7 +50,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.decode import Decoder
 from kvorum.storage import Storages
-from kvorum.store import Store
+from kvorum.store import Store, restore_marker
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.log_file import one_line
 from kvorum.vm.cloudinit.settings import MASK
@@ -57,7 +59,7 @@ _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
 _PASSWORD = re.compile(r"^([ \t]*cipassword[ \t]*:[ \t]*).*", re.MULTILINE)
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir", "job-id")
-_ADMIN_ONLY = ("bwlimit", "ionice", "performance")
+_ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
 """The default options that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
@@ -112,6 +114,8 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     if p.vmid and all(is_selftest(ctx.store, vmid) for vmid in p.vmid):
         merged.pop("script", None)
         merged["notification-mode"] = "none"
+    if is_paused := restore_marker.is_paused(ctx.store):
+        merged["remove"] = False
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
@@ -120,18 +124,14 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         if not options.script:  # a script may enable the storage in job-init
             backup_storage(ctx.service(Storages), options.storage)
     vmids = _selected_vmids(ctx, p)
-    if not vmids:
+    if not vmids and not _saves_only_settings(ctx, p):
         return "OK"
-    arguments = " ".join(
-        f"--{name} {one_line(format_value(value))}"
-        for name, value in requested.items()
-        if name not in _UNLOGGED_OPTIONS
-    )
     job = BackupJob(
         vmids,
         options,
-        arguments,
+        _arguments(requested),
         Recipients.of(merged),
+        settings=ctx.service(ClusterSettings) if p.cluster_settings else None,
         twins=_twins(ctx, p, options, str(merged["compress"])),
     )
     jobs = ctx.service(BackupJobs)
@@ -139,10 +139,11 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         raise ParameterError({"restore-test": "needs 'storage'; it can't be used with 'dumpdir'"})
 
     async def run(log: TaskLog) -> None:
-        for message in await asyncio.to_thread(ctx.service(DefaultsFile).ignored):
+        remarks = await asyncio.to_thread(ctx.service(DefaultsFile).ignored)
+        remarks += [] if p.maxfiles is None else [MAXFILES.format(p.maxfiles)]
+        remarks += [f"no backup is pruned {restore_marker.UNTIL}"] if is_paused else []
+        for message in remarks:
             log.line(f"INFO: {message}")
-        if p.maxfiles is not None:
-            log.line(f"INFO: {MAXFILES.format(p.maxfiles)}")
         try:
             await jobs.run(job, log, ctx.identity.name)
         except BackupError:
@@ -153,6 +154,26 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
             await start_next_test(ctx, options.storage, vmids, log)
 
     return Work("vzdump", str(vmids[0]) if len(vmids) == 1 else "", run)
+
+
+def _arguments(requested: Mapping[str, object]) -> str:
+    logged = ((name, value) for name, value in requested.items() if name not in _UNLOGGED_OPTIONS)
+    return " ".join(f"--{name} {one_line(format_value(value))}" for name, value in logged)
+
+
+def _selections(p: VzdumpParameters) -> int:
+    return sum((p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None))
+
+
+def _saves_only_settings(ctx: Context, p: VzdumpParameters) -> bool:
+    """Returns whether a node without selected guests saves the settings. Of a job's nodes, one is enough."""
+    if not p.cluster_settings:
+        return False
+    if job := backup_jobs(ctx.store).get(p.job_id or ""):
+        return watch.answers_for(ctx.store, job) and not restore_marker.is_paused(ctx.store)
+    if restore_marker.is_paused(ctx.store) and not _selections(p):
+        raise BackupError(f"the cluster's settings are not backed up {restore_marker.UNTIL}")
+    return True
 
 
 def _twins(ctx: Context, p: VzdumpParameters, options: BackupOptions, compress: str) -> SecondCopies | None:
@@ -249,8 +270,9 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     as failed.
     """
     owner_of, node = owners(ctx.store.guests()), ctx.store.node
-    selectors = [p.vmid is not None, p.pool is not None, bool(p.all) or p.exclude is not None]
-    if sum(selectors) != 1:
+    if p.cluster_settings and not (_selections(p) or p.job_id):
+        return []
+    if _selections(p) != 1:
         raise ParameterError({"vmid": CHOOSE_GUESTS})
     if p.vmid is not None:
         for vmid in p.vmid:

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Self
+from typing import Protocol, Self
 
 from h2 import events
 from h2.config import H2Configuration
@@ -24,8 +24,7 @@ from h2.settings import SettingCodes, Settings
 from kvorum.backup.pbs.formats import MAX_BLOB_BYTES
 from kvorum.core.limited import Allowance
 from kvorum.storage import StorageError
-from kvorum.storage.kinds.pbs.catalog import Snapshot
-from kvorum.storage.kinds.pbs.server import Action, Client, Values, with_query
+from kvorum.storage.kinds.pbs.server import Action, Client, Server, Values, with_query
 
 REQUEST_S = 600.0
 """How long a server that answers pings may take for a whole request with a body of up to 16 MiB."""
@@ -60,6 +59,22 @@ class Request:
     size: int = 0
     body: io.BytesIO = field(default_factory=io.BytesIO)
     done: bool = False
+
+
+class Name(Protocol):
+    """Selects a snapshot, of a guest or of a host."""
+
+    @property
+    def values(self) -> Values: ...
+
+
+class Snapshot(Protocol):
+    """A snapshot on a server."""
+
+    @property
+    def server(self) -> Server: ...
+    @property
+    def name(self) -> Name: ...
 
 
 class Session:

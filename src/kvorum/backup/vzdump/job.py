@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
+from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
@@ -55,6 +56,8 @@ class BackupJob:
     arguments: str
     """The options that the caller gave, formatted as command-line arguments for the log."""
     recipients: Recipients = DEFAULT_RECIPIENTS
+    settings: ClusterSettings | None = field(default=None, kw_only=True)
+    """Set if the job also backs up the cluster's settings."""
     twins: SecondCopies | None = field(default=None, kw_only=True)
     """Set if the job has a second place."""
     owed: list[str] = field(default_factory=list, kw_only=True)
@@ -136,6 +139,7 @@ class BackupJobs:
                     async with self._turns.next_guest(turn, left, options.lockwait_s, log.line) as vmid:
                         left.remove(vmid)
                         results.append(await self._back_up_one(vmid, job, task_log, who))
+                unsaved = await _back_up_settings(job, log)
                 if any(result.file for result in results):
                     if job.twins is not None:  # only now, so that no guest's first copy waits for it
                         await job.twins.copy_now(job.owed, log)
@@ -144,6 +148,8 @@ class BackupJobs:
             except BaseException as error:
                 await hook().abort("job-abort", stopped=isinstance(error, asyncio.CancelledError))
                 raise
+        if unsaved:
+            raise BackupError(f"the cluster's settings are not backed up: {unsaved}")
         succeeded = all(result.file for result in results)
         log.line(task_lines.detail(f"Backup job finished {'successfully' if succeeded else 'with errors'}"))
 
@@ -223,6 +229,16 @@ class BackupJobs:
         except KvorumError as error:
             log.warn(str(error))
         return True
+
+
+async def _back_up_settings(job: BackupJob, log: InfoLog) -> str:
+    """Returns the error, or "". The guests' copies and the hook script must not suffer from it."""
+    try:
+        if job.settings is not None:
+            await job.settings.back_up(job.options, log)
+    except KvorumError as error:
+        return str(error)
+    return ""
 
 
 def _now() -> str:

@@ -250,7 +250,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             return
         try:
             if catalog.garbage:
-                await self._run("forget", *catalog.garbage)
+                await self.run_locked("forget", *catalog.garbage)
             else:
                 await asyncio.to_thread(self.repository.remove_stale_locks)
             log(f"freeing unused space on storage '{self.id}'")
@@ -260,7 +260,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             # Forget the records of removed backups last. If the prune fails, they remain, and the next call
             # prunes again.
             if catalog.obsolete_records:
-                await self._run("forget", *catalog.obsolete_records)
+                await self.run_locked("forget", *catalog.obsolete_records)
         except RepositoryLocked:
             log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
 
@@ -293,13 +293,16 @@ class ResticStorage(BackupStorage[Snapshot]):
         return backup
 
     async def _add_record(self, record: Record, wait_s: float) -> None:
-        """Add a record to the repository. If a prune has locked the repository, wait at most ``wait_s``."""
-        arguments = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
+        await self.add_file("kvorum-record", record.tag, "The tag is the record.\n", wait_s)
+
+    async def add_file(self, name: str, tags: str, text: str, wait_s: float) -> None:
+        """Add a snapshot with one file. If a prune has locked the repository, wait at most ``wait_s``."""
+        arguments = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", name)
         deadline = time.monotonic() + wait_s
 
         async def is_added() -> bool:
             try:
-                await self._run(*arguments, "--tag", record.tag, stdin="The tag is the record.\n")
+                await self.run_locked(*arguments, "--tag", tags, stdin=text)
             except RepositoryLocked:
                 if time.monotonic() >= deadline:
                     raise
@@ -308,7 +311,7 @@ class ResticStorage(BackupStorage[Snapshot]):
 
         await until(is_added, every_s=LOCK_RETRY_S)
 
-    async def _run(self, *arguments: str, stdin: str = "") -> None:
+    async def run_locked(self, *arguments: str, stdin: str = "") -> None:
         """Run a command that needs a lock. If the repository is locked, remove stale locks and retry."""
         try:
             await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)

@@ -1,0 +1,140 @@
+"""Encrypts archives with the cluster's key, and writes and reads the file that the user keeps elsewhere.
+
+The cipher is Fernet, from the library cryptography. No error and no ``repr`` contains a key.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import os
+import re
+from dataclasses import dataclass, field
+
+import msgspec
+
+from kvorum.backup.jobs import backup_jobs
+from kvorum.core import plain_text
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.storage import StorageConfig, StorageEntry
+from kvorum.storage.config import FILE as STORAGES
+from kvorum.storage.passwords import PASSWORD_FILES, SECRETS, password_of
+from kvorum.store import Edit, Store
+
+FILE = "priv/settings-key"
+HANDED_OUT = "priv/settings-key.handed-out"
+"""Has a digest of the key, and of each storage, in the last key file that the user has got."""
+_KEY = re.compile(r"[A-Za-z0-9_-]{43}=")
+_ABOUT = "Keep this file secret, and outside the cluster. 'pvecm settings restore FILE' needs it."
+_NOT_NEEDED = ("nodes", "disable", "encryption-key", "master-pubkey")
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """The key of a cluster's archives."""
+
+    text: str = field(repr=False)
+
+    @property
+    def id(self) -> str:
+        """Names the key in public."""
+        return _digest(self.text)[:8]
+
+    def encrypt(self, data: bytes) -> bytes:
+        """Returns the data encrypted and signed, in ASCII."""
+        from cryptography.fernet import Fernet
+
+        return Fernet(self.text).encrypt(data)
+
+    def decrypt(self, token: bytes, name: str) -> bytes:
+        """Undoes ``encrypt``. Raises ``KvorumError`` if the archive ``name`` was changed."""
+        from cryptography.fernet import Fernet, InvalidToken
+
+        try:
+            return Fernet(self.text).decrypt(token)
+        except InvalidToken:
+            raise KvorumError(f"'{name}' is damaged") from None
+
+
+class KeyFile(msgspec.Struct, frozen=True, kw_only=True):
+    """The file that the user keeps. This is stored, so fields may only be added."""
+
+    about: str = ""
+    key: str
+    files: dict[str, str] = {}
+    """storage.cfg with the storages for backups, their passwords, and ``HANDED_OUT``."""
+
+    def __repr__(self) -> str:
+        return f"KeyFile({Key(self.key).id})"
+
+
+def parse(text: str) -> KeyFile:
+    """Reads a key file, or the bare key. Raises ``ParameterError``."""
+    try:
+        file = msgspec.json.decode(text[text.index("{") : text.rindex("}") + 1], type=KeyFile)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        file = KeyFile(key=text.strip())
+    if not _KEY.fullmatch(file.key):
+        raise ParameterError({"keyfile": "has no key; give the file that 'pvecm settings key' has printed"})
+    return file
+
+
+def stored(store: Store) -> Key | None:
+    """Returns the cluster's key, if it has one. Raises ``KvorumError`` if its file is damaged."""
+    if (file := store.read(FILE)) is None:
+        return None
+    if not _KEY.fullmatch(file.text.strip()):
+        raise KvorumError(f"/etc/pve/{FILE} is damaged; put the key into it, or delete it for a new key")
+    return Key(file.text.strip())
+
+
+def ensure(edit: Edit) -> Key:
+    """Returns the cluster's key, and creates it at its first use."""
+    if (key := stored(edit.store)) is None:
+        key = Key(base64.urlsafe_b64encode(os.urandom(32)).decode())
+        edit.write(FILE, f"{key.text}\n")
+    return key
+
+
+def hand_out(edit: Edit, config: StorageConfig) -> str:
+    """Returns the text of the key file, and notes that the user has it."""
+    key, entries, listed = ensure(edit), _for_backups(config), StorageConfig(()).file
+    files = dict[str, str]()
+    for entry in entries:
+        options = {name: value for name, value in entry.options.items() if name not in _NOT_NEEDED}
+        listed = listed.with_section(entry.type, entry.id, options)
+        files |= {path: plain_text.readable(edit.text(path)) for path in secret_paths(entry.id)}
+    files = {STORAGES: plain_text.readable(listed.render()), **{p: text for p, text in files.items() if text}}
+    marks = [key.id, *(_mark(edit.store, entry) for entry in entries)]
+    edit.update(HANDED_OUT, "".join(f"{mark}\n" for mark in marks))
+    files[HANDED_OUT] = edit.text(HANDED_OUT)
+    return msgspec.json.format(msgspec.json.encode(KeyFile(about=_ABOUT, key=key.text, files=files))).decode()
+
+
+def secret_paths(storage: str) -> list[str]:
+    """Returns the files in /etc/pve without which a storage can't be read."""
+    return [template.format(name=storage) for template in PASSWORD_FILES]
+
+
+def is_due(store: Store, config: StorageConfig) -> bool:
+    """Returns whether the user lacks a key file that leads to all archives."""
+    jobs = [job.options for job in backup_jobs(store).values() if job.flag("settings", invalid=False)]
+    if (key := stored(store)) is None:
+        return bool(jobs)
+    used = {job.get(option) for job in jobs for option in ("storage", "second-storage")}
+    marks = {key.id, *(_mark(store, entry) for entry in _for_backups(config) if entry.id in used)}
+    return not marks <= {*Edit(store).text(HANDED_OUT).split()}
+
+
+def _for_backups(config: StorageConfig) -> list[StorageEntry]:
+    return [entry for entry in config.entries if "backup" in entry.content and not entry.error]
+
+
+def _mark(store: Store, entry: StorageEntry) -> str:
+    names = sorted({"username", "fingerprint", *(each.key for each in entry.kind.settings if each.required)})
+    secrets = (password_of(store, entry.id, name) for name in SECRETS)
+    return _digest("\n".join((entry.id, *(entry.options.get(name, "") for name in names), *secrets)))
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(plain_text.encode(text)).hexdigest()

@@ -1,0 +1,186 @@
+"""Makes the archive of /etc/pve and of all nodes' own files, and keeps it on a storage.
+
+A node's file /etc/hosts has the name ``nodes/NODE/etc/hosts`` in the archive.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from kvorum.backup.cluster_settings import ClusterSettings
+from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.twins import places
+from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.vzdump.targets import backup_storage
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import SETTINGS_BACKUP
+from kvorum.core.recovery import Log
+from kvorum.interface import ROOT, Peers
+from kvorum.moving import archive, before_move
+from kvorum.moving.archive import Archive
+from kvorum.moving.before_move import Saved
+from kvorum.settings import keys, shelves
+from kvorum.settings.keys import Key
+from kvorum.settings.shelves import Name, Shelf
+from kvorum.storage import Storages
+from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.store import File, Store, edit_files, restore_marker
+from kvorum.store.node_versions import node_versions
+
+NODE_BYTES = 8 << 20
+"""The limit for one node's own files."""
+READ_S = 60.0
+PATH = "/kvorum/nodes/{node}/settings"
+_FURTHER = ("/etc/netplan", "/etc/NetworkManager/system-connections", "/etc/default/pveproxy")
+_SKIPPED = "not-saved.txt"
+
+
+def files_in(store: Store, folder: str = "") -> Iterator[File]:
+    """Yields all files below a folder of the store."""
+    for name in store.names(folder):
+        path = f"{folder}/{name}" if folder else name
+        yield from files_in(store, path) if (file := store.read(path)) is None else (file,)
+
+
+def own_files(content: Archive, node: str) -> dict[str, Saved]:
+    """Returns one node's own files, by their absolute paths on that node."""
+    top = f"/nodes/{node}"
+    return {path[len(top) :]: each for path, each in content.others.items() if path.startswith(f"{top}/")}
+
+
+async def opened(shelf: Shelf, name: Name, key: Key) -> tuple[Archive, bytes]:
+    """Returns an archive's content, and its tar file. Raises ``KvorumError`` unless it is whole."""
+    data = await asyncio.to_thread(key.decrypt, await shelf.read(name), str(name))
+    content = await asyncio.to_thread(archive.unpacked, str(name), data)
+    if (content.node, content.time) != (name.node, name.time):
+        raise KvorumError(f"'{name}' is another archive that was renamed")
+    return content, data
+
+
+class Saver(ClusterSettings):
+    """Backs up the settings from this node. ``root`` is the folder with the host's ``etc``."""
+
+    def __init__(self, store: Store, storages: Storages, peers: Peers, root: Path) -> None:
+        self._store, self._storages, self._peers, self.root = store, storages, peers, root
+        self._turn = asyncio.Lock()
+
+    async def back_up(self, options: BackupOptions, log: Log) -> None:
+        if not options.storage:
+            raise KvorumError("they need a storage instead of 'dumpdir'")
+        if restore_marker.is_paused(self._store):  # a half-restored cluster must not pass for the newest
+            log.line(f"the cluster's settings are not backed up {restore_marker.UNTIL}")
+            return
+        is_first = keys.stored(self._store) is None
+        await self.save(options.storage, options.rules, log)
+        if is_first:
+            log.line("keep their key outside the cluster: pvecm settings key > FILE")
+        try:
+            if options.second is not None:
+                await self._save_at(
+                    places.second_place(self._store, self._storages, options.second), options.rules, log
+                )
+        except KvorumError as error:
+            log.warn(f"the cluster's settings have no second copy: {error}")
+
+    async def _save_at(self, place: places.Place, rules: Mapping[str, int], log: Log) -> None:
+        if place.node == self._store.node:
+            await self.save(place.storage, rules, log)
+        elif self._can_answer(place.node):
+            text = ",".join(f"{name}={min(count, 9999)}" for name, count in rules.items() if count)
+            request, path = {"storage": place.storage, "rules": text}, PATH.format(node=place.node)
+            await self._peers.call(place.node, "POST", path, request, timeout=3 * READ_S)
+            log.line(f"the cluster's settings are also on node '{place.node}'")
+        else:
+            log.line(f"node '{place.node}' gets the cluster's settings with the job's next run")
+
+    def _can_answer(self, node: str) -> bool:
+        return self._store.membership.is_online(node) and node_versions(self._store).has(
+            node, SETTINGS_BACKUP
+        )
+
+    async def save(self, storage: str, rules: Mapping[str, int], log: Log) -> None:
+        """Write an archive, read it back, and then apply the retention. Raises ``KvorumError``."""
+        key = await edit_files(self._store, keys.ensure, who=ROOT)
+        shelf, node = shelves.shelf_of(backup_storage(self._storages, storage)), self._store.node
+        async with self._turn:
+            await shelf.prepare()
+            earlier = [name for name in await shelf.names() if name.key == key.id]
+            # The new archive must sort last, also within one second, or after a clock was set back.
+            name = Name(max(int(time.time()), earlier[0].time + 1 if earlier else 0), node, key.id)
+            files = await self._of_all_nodes(key, shelf, earlier, log)
+            files |= {f"etc/pve/{file.path}": Saved(file.data, 0o600) for file in files_in(self._store)}
+            data = await asyncio.to_thread(lambda: key.encrypt(before_move.packed(node, name.time, files)))
+            if len(data) > shelves.MAX_BYTES:
+                limit = f"{shelves.MAX_BYTES >> 20} MiB"
+                raise KvorumError(f"they take more than {limit}; remove large files from /etc/pve")
+            await shelf.write(name, data)
+            await opened(shelf, name, key)
+            log.line(f"the cluster's settings are backed up on '{storage}'")
+            if old := shelves.expired(name, earlier, rules):
+                try:
+                    await shelf.remove(old)
+                except KvorumError as error:
+                    log.warn(f"the older backups of the settings were not pruned: {error}")
+
+    async def encrypted_files(self) -> str:
+        """Returns an archive of this node's own files. It is encrypted, because it passes pveproxy."""
+        key, node = await edit_files(self._store, keys.ensure, who=ROOT), self._store.node
+        paths = [
+            job.options["script"] for job in backup_jobs(self._store).values() if "script" in job.options
+        ]
+        for entry in self._storages.with_disks(("snippets",)):
+            paths += [] if entry.shared or not entry.path else [f"{entry.path}/snippets"]
+
+        def read() -> str:
+            system = before_move.System(self.root, NODE_BYTES)
+            system.save([*_FURTHER, *paths])
+            if system.skipped:
+                system.files[_SKIPPED] = Saved("\n".join(system.skipped).encode(errors="replace"), 0o600)
+            return key.encrypt(before_move.packed(node, int(time.time()), system.files)).decode()
+
+        try:
+            async with asyncio.timeout(READ_S):
+                return await in_own_thread(read)
+        except TimeoutError:
+            raise KvorumError(
+                f"node '{node}' can't read its files in {READ_S:g} s; check its disks"
+            ) from None
+
+    async def _of_all_nodes(
+        self, key: Key, shelf: Shelf, earlier: Sequence[Name], log: Log
+    ) -> dict[str, Saved]:
+        """A node that does not answer keeps its files of the last archive, which retention will remove."""
+        nodes = self._store.membership.nodes
+        found = dict(zip(nodes, await asyncio.gather(*(self._of(n, key, log) for n in nodes)), strict=True))
+        silent = [node for node in nodes if found[node] is None]
+        for name in earlier[: len(nodes) + 1] if silent else ():
+            with contextlib.suppress(KvorumError):
+                last, _ = await opened(shelf, name, key)
+                found |= {node: own_files(last, node) for node in silent}
+                break
+        for node in silent:
+            fate = "are those of the last backup" if found[node] else "are left out"
+            log.line(f"node '{node}' has not sent its own files, so they {fate}")
+        return {f"nodes/{node}{path}": each for node in nodes for path, each in (found[node] or {}).items()}
+
+    async def _of(self, node: str, key: Key, log: Log) -> Mapping[str, Saved] | None:
+        if node == self._store.node:
+            token: object = await self.encrypted_files()
+        elif not self._can_answer(node):
+            return None
+        else:
+            try:
+                token = await self._peers.call(node, "GET", PATH.format(node=node), timeout=READ_S + 10)
+            except KvorumError as error:
+                log.line(str(error))
+                return None
+        content = await asyncio.to_thread(
+            lambda: archive.unpacked(node, key.decrypt(str(token).encode(), node))
+        )
+        if skipped := content.others.get(f"/{_SKIPPED}"):
+            log.line(f"left out on node '{node}': {'; '.join(skipped.data.decode().splitlines()[:5])}")
+        return content.others

@@ -1,0 +1,11 @@
+"""Tells whether the cluster is back from a backup of its settings, and waits for its release."""
+
+from kvorum.store.api import Store
+
+PAUSED = "paused-after-restore"
+UNTIL = "until 'pvecm settings release'"
+
+
+def is_paused(store: Store) -> bool:
+    """Returns whether jobs must remove no backup, and no guest may start at boot."""
+    return store.read(PAUSED) is not None

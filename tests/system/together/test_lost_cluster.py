@@ -1,0 +1,181 @@
+"""Backs up the cluster's settings, and restores them on a fresh node in the same process."""
+
+import asyncio
+import contextlib
+import re
+import shutil
+import tarfile
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+from backup_server import backup_server
+from memory_store import MemoryStore
+from restic_repository import PASSWORD, create_repository, needs_restic
+from three_nodes import TaskFailed, ThreeNodes, until
+
+from kvorum.access import read_users
+from kvorum.backup.restore.restore import Restores
+from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.settings import members, record
+from kvorum.storage import Storages
+from kvorum.store import Member, Membership
+from kvorum.tasks import TaskRunner
+
+PATH, VZDUMP = "/kvorum/cluster/settings", "/nodes/n1/vzdump"
+
+
+class Fresh(ThreeNodes):
+    """Has only n1."""
+
+    def set_online(self, name: str, online: bool) -> None:
+        pass
+
+    async def codes(self) -> list[str]:
+        return [each.code for each in await record.problems(self.store, self["n1"].service(Storages))]
+
+
+@contextlib.asynccontextmanager
+async def fresh_after(old: ThreeNodes) -> AsyncIterator[Fresh]:
+    """Ends the old nodes. The disks of n1 survive."""
+    for node in old.nodes.values():
+        await node.close()
+    old.patch.setattr(members, "_answer_at", AsyncMock(return_value=False))
+    new = Fresh(old.root / "f", old.facts)
+    member = Member("n1", 1, new.store.membership.address_of("n1"), True)
+    new.store, new.clock = MemoryStore("n1", Membership("test", (member,), True, 1, settled=True)), old.clock
+    if (old["n1"].paths.state / "vz").exists():
+        shutil.copytree(old["n1"].paths.state / "vz", new["n1"].paths.state / "vz")
+    try:
+        await new["n1"].boot()
+        yield new
+    finally:
+        await new["n1"].close()
+
+
+async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nodes: ThreeNodes) -> None:
+    old, job = three_nodes, {"all": 1, "settings": 1, "storage": "shared", "prune-backups": "keep-last=1"}
+    await old.create(100, "n1", scsi0="local:0.01", onboot=1)
+    await old.create(101, "n2", scsi0="local:0.01,format=qcow2", start=1)
+    await old.create(102, "n3", scsi0="local:0.01")
+    await old.replicate(101, "n1")
+    await old.replicate(100, "n2")
+    await old.write(101, 7)
+    await old.manage(100, "stopped")
+    await old.call("POST", "/access/users", {"userid": "anna@pve"})
+    await old.call("PUT", "/access/acl", {"path": "/vms/101", "users": "anna@pve", "roles": "PVEVMUser"})
+    await old.run("POST", "/nodes/n2/vzdump", job)
+    request = {"keyfile": await old.call("POST", f"{PATH}/key")}
+    async with fresh_after(old) as new:
+        survivors, plan = new["n1"].images(), await new.call("POST", f"{PATH}/plan", request)
+        assert "surviving disks: 100" in plan and "VM 101 from its backup" in plan and "reach: 102" in plan
+        assert new.store.read("storage.cfg") is None
+
+        copying = asyncio.Event()
+
+        async def hang(*_: object) -> None:
+            copying.set()
+            await asyncio.Event().wait()
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Restores, "_extract", hang)
+            upid = await new.call("POST", f"{PATH}/restore", request | {"yes": 1})
+            await until(copying.is_set)
+            with pytest.raises(KvorumError, match="still running"):
+                await new.call("POST", f"{PATH}/release")
+            await new["n1"].service(TaskRunner).stop(upid, "root@pam")
+        await new.wait(upid)
+        await new.tasks("n1", "qmrestore")
+        await new.run("POST", f"{PATH}/restore", request | {"yes": 1})
+        assert new.read(101) == 7 and {*survivors} < {*new["n1"].images()}
+        assert [grant.path for grant in read_users(new.store).grants] == ["/vms/101"]
+        replica = re.findall(r"local:\S+replica\S+", plan)[0].replace("/", "%2F")
+        with pytest.raises(KvorumError, match="survived the cluster's loss"):
+            await new.run("DELETE", f"/nodes/n1/storage/local/content/{replica}")
+
+        await new.wait(new["n1"].service(HostGuests).start_onboot_guests())
+        await new.run("POST", VZDUMP, job)
+        assert len(list(old.root.glob("shared/dump/*-101-*.vma"))) == 2 and not new.runs_on(100)
+        assert await new.codes() == ["settings-paused"] and len(await new.call("GET", PATH)) == 1
+        await new.run("POST", f"{PATH}/release")
+        assert [row["sid"] for row in await new.call("GET", "/cluster/ha/resources")] == ["vm:100"]
+        assert await new.codes() == ["settings-waiting"]
+        await new.run("POST", f"{PATH}/release", {"forget": 1})
+        assert await new.codes() == []
+
+
+@pytest.mark.parametrize("kind", ["dir", pytest.param("restic", marks=needs_restic), "pbs"])
+async def test_each_storage_keeps_archives_out_of_its_lists(
+    three_nodes: ThreeNodes, kind: str, tmp_path: Path
+) -> None:
+    create_repository(tmp_path / "restic")
+    with backup_server(tmp_path / "pbs") as server:
+        settings: Any = {
+            "dir": {"path": tmp_path / "dir", "content": "backup"},
+            "restic": {"repository": tmp_path / "restic", "password": PASSWORD},
+            "pbs": server.settings() | {"encryption-key": "autogen"},
+        }[kind]
+        await three_nodes.call("POST", "/storage", settings | {"storage": "far", "type": kind})
+        for text in ("one", "two", "three"):
+            await three_nodes.store.write("priv/realm/ad.pw", text)
+            await three_nodes.run(
+                "POST", VZDUMP, {"settings": 1, "storage": "far", "prune-backups": "keep-last=2"}
+            )
+        assert len(await three_nodes.call("GET", PATH)) == 2
+        assert await three_nodes.call("GET", "/nodes/n1/storage/far/content") == []
+        key = await three_nodes.call("POST", f"{PATH}/key")
+        await three_nodes.call("PUT", "/storage/far", {"nodes": "n2"})
+        await three_nodes.run("POST", "/nodes/n2/vzdump", {"settings": 1, "storage": "far"})
+        async with fresh_after(three_nodes) as new:
+            await new.run("POST", f"{PATH}/restore", {"keyfile": key, "yes": 1})
+            assert (
+                new.store.read("priv/realm/ad.pw").text == "three" and len(await new.call("GET", PATH)) == 3
+            )
+
+
+async def test_a_wrong_key_and_a_damaged_archive_change_nothing(three_nodes: ThreeNodes) -> None:
+    for _ in range(2):
+        await three_nodes.run("POST", VZDUMP, {"settings": 1, "storage": "local"})
+    older, newest = sorted(three_nodes["n1"].paths.state.glob("vz/dump/settings/*"))
+    newest.write_bytes(newest.read_bytes()[:-40])
+    key = await three_nodes.call("POST", f"{PATH}/key")
+    async with fresh_after(three_nodes) as new:
+        for text, refusal in (
+            (key, f"is damaged; take the one before with '--archive {older.name}'"),
+            ("A" * 43 + "=", "need the key"),
+            ("hello", "has no key"),
+        ):
+            with pytest.raises(KvorumError, match=refusal):
+                await new.call("POST", f"{PATH}/restore", {"keyfile": text, "yes": 1})
+        assert new.store.read("storage.cfg") is None and await new.codes() == []
+        await new.run("POST", f"{PATH}/restore", {"keyfile": key, "yes": 1, "archive": older.name})
+
+
+async def test_the_second_place_has_every_nodes_files_for_root_alone(three_nodes: ThreeNodes) -> None:
+    cluster, job = three_nodes, {"settings": 1, "storage": "local", "prune-backups": "keep-last=1"}
+    (cluster["n3"].root / "host/etc").mkdir(parents=True)
+    (cluster["n3"].root / "host/etc/fstab").write_text("of n3")
+    await cluster.run("POST", VZDUMP, job | {"second-node": "n2"})
+    await cluster["n3"].kill()
+    for second in ({"second-node": "n2"}, {"second-node": "n3"}):
+        await cluster.run("POST", VZDUMP, job | second)
+    assert len(await cluster.call("GET", PATH, on="n2")) == 1
+    await cluster.call("POST", f"{PATH}/export", {"file": (file := cluster.root / "out.tar.gz")}, on="n2")
+    with tarfile.open(file) as tar:
+        assert tar.extractfile("nodes/n3/etc/fstab").read() == b"of n3"
+    await cluster.run("POST", VZDUMP, job | {"second-storage": "shared"})
+    assert len(list(cluster.root.glob("shared/dump/settings/*"))) == 1
+
+    await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
+    await cluster.call("PUT", "/access/acl", {"path": "/", "users": "anna@pve", "roles": "Administrator"})
+    for verb, path in (("GET", PATH), ("POST", f"{PATH}/key"), ("GET", "/kvorum/nodes/n1/settings")):
+        with pytest.raises(PermissionDenied):
+            await cluster.call(verb, path, user="anna@pve")
+
+    shutil.rmtree(folder := cluster.root / "shared/dump/settings")
+    folder.touch()
+    with pytest.raises(TaskFailed, match="settings are not backed up"):
+        await cluster.run("POST", VZDUMP, job | {"storage": "shared"})

@@ -1,0 +1,238 @@
+"""Tests the decisions of a cluster's restore, and its changes to the store."""
+
+import asyncio
+import contextlib
+import datetime
+import socket
+import ssl
+from functools import partial
+from pathlib import Path
+
+import pytest
+from memory_store import MemoryStore
+
+from kvorum.access import read_users
+from kvorum.cluster.keys import certificates
+from kvorum.core.errors import Conflict, KvorumError, ParameterError
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
+from kvorum.guests.vm_config import VmConfig
+from kvorum.moving.archive import Archive
+from kvorum.replication.jobs.config import jobs
+from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.settings import adoption, keys, members, record, saving, shelves, ways
+from kvorum.settings.shelves import Name
+from kvorum.storage import StorageConfig
+from kvorum.storage.model import Verification, Volume
+from kvorum.store import Edit, Member, Membership, edit_files, restore_marker
+
+NODES = [ConfiguredNode(f"n{n}", n, 1, {0: f"192.0.2.{n}"}) for n in (1, 2)]
+LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images,backup\n"
+FORMER = {
+    "corosync.conf": new_cluster("home", NODES[0]).with_node(NODES[1]).text,
+    "storage.cfg": f"{LOCAL}\tprune-backups keep-last=9\n\ndir: fast\n\tpath /fast\n\tnodes n1,n2\n",
+    "user.cfg": "user:anna@pve:1:0::::::\npool:web::100,101::\nacl:1:/vms/101:anna@pve:PVEVMUser:\n",
+    "priv/tfa.cfg": "{}",
+    "priv/authkey.key": "old",
+    "nodes/n1/config": "wakeonlan: 02:00:00:00:00:01\n",
+    "nodes/n2/config": "wakeonlan: 02:00:00:00:00:02\n",
+    "nodes/n1/qemu-server/100.conf": "lock: backup\nonboot: 1\n",
+    "nodes/n2/qemu-server/101.conf": "memory: 64\n",
+    "nodes/n2/qemu-server/102.conf": "lock: create\n",
+    "identities/101": "17-0123456789abcdef\n",
+    "firewall/101.fw": "[OPTIONS]\nenable: 1\n",
+    "copies/100": '{"primary": "n2"}',
+    "replicated/100": "{}",
+    "jobs.cfg": "vzdump: nightly\n\tschedule 02:00\n\tvmid 100,101\n",
+    "replication.cfg": "local: 101-0\n\tsource n2\n\ttarget n1\n",
+    "ha/resources.cfg": "vm: 100\n\tstate started\n\nvm: 101\n\tstate started\n",
+    "ha/rules.cfg": "node-affinity: near\n\tresources vm:100,vm:101\n\tnodes n1:2,n2\n",
+    "ha/fence.cfg": "ipmilan: bmc\n\tnode n1\n",
+    "ha/manager_status": "{}",
+}
+
+
+def begin(old: str, edit: Edit) -> None:
+    archive = Archive("n1", 1, {path: text.encode() for path, text in FORMER.items()}, {})
+    adoption.begin(edit, archive, "name", StorageConfig.parse(LOCAL), plan := adoption.new_plan())
+    adoption.take_place(edit, old, CLUSTER_FILES, plan)
+
+
+async def restored(*vmids: int, node: str = "n1") -> MemoryStore:
+    await edit_files(store := MemoryStore(node), partial(begin, "n1"), who="")
+    await edit_files(store, partial(adoption.arrive, with_disks=vmids), who="")
+    return store
+
+
+async def release(store: MemoryStore, forget: bool = False) -> None:
+    await edit_files(store, partial(adoption.release, files=CLUSTER_FILES, forget=forget), who="")
+
+
+def texts(store: MemoryStore) -> dict[str, str]:
+    return {file.path: file.text for file in saving.files_in(store)}
+
+
+async def test_settings_come_back_as_they_were_but_no_state_and_nothing_that_acts() -> None:
+    now = texts(store := await restored(100, 101))
+    for path in ("storage.cfg", "jobs.cfg", "priv/tfa.cfg", "nodes/n1/config", "firewall/101.fw"):
+        assert now[path] == FORMER[path]
+    assert not [path for path in now if path.startswith(("ha/", "replicat", "co", "priv/auth", "nodes/n2"))]
+    assert now["nodes/n1/qemu-server/100.conf"] == "onboot: 1\n" and sorted(store.guests()) == ["100", "101"]
+    assert read_users(store).pools["web"].vms == {100, 101} and len(read_users(store).grants) == 1
+    assert restore_marker.is_paused(store)
+
+
+async def test_the_record_of_copies_says_which_node_had_the_disks() -> None:
+    assert adoption.unfinished(Edit(await restored())).guests[100].primary == "n2"
+
+
+async def test_a_new_guest_inherits_nothing_from_one_that_waits() -> None:
+    store = await restored(100)
+    await store.write("nodes/n1/qemu-server/101.conf", "name: other\n")
+    await release(store, forget=True)
+    assert not read_users(store).grants and read_users(store).pools["web"].vms == {100}
+    assert "101" not in texts(store)["ha/resources.cfg"] and "firewall/101.fw" not in texts(store)
+    assert texts(store)["nodes/n1/qemu-server/101.conf"] == "name: other\n"
+
+
+async def test_entries_wait_for_their_node_and_a_job_turns_round() -> None:
+    await release(store := await restored(100, 101, node="fresh"))
+    assert not restore_marker.is_paused(store) and not jobs(store) and "ha/rules.cfg" not in texts(store)
+    await store.write(
+        "ha/resources.cfg", changed := texts(store)["ha/resources.cfg"].replace("started", "stopped")
+    )
+    both = tuple(Member(name, n, "", True) for n, name in enumerate(("fresh", "n2")))
+    store.set_membership(Membership("home", both, True, 2))
+    await release(store)
+    now, job = texts(store), jobs(store)["101-0"]
+    assert (job.source, job.target) == ("fresh", "n2") and now["ha/resources.cfg"] == changed
+    assert "fresh:2,n2" in now["ha/rules.cfg"] and "nodes fresh,n2" in now["storage.cfg"]
+    assert now["nodes/n2/config"] == FORMER["nodes/n2/config"]
+    assert not [path for path in now if "restored" in path]
+
+
+async def test_forgetting_leaves_no_trace_of_what_is_missing() -> None:
+    await release(store := await restored(100), forget=True)
+    assert "near" in texts(store)["ha/rules.cfg"]
+    assert not [
+        item for item in texts(store).items() if any(w in str(item) for w in ("n2", "101", "restored"))
+    ]
+
+
+@pytest.mark.parametrize(("node", "old"), [("fresh", ""), ("fresh", "n9"), ("n2", "n1")])
+def test_the_former_node_is_never_guessed(node: str, old: str) -> None:
+    with pytest.raises(ParameterError, match="name the former node"):
+        begin(old, Edit(MemoryStore(node)))
+
+
+async def test_a_node_with_guests_is_refused() -> None:
+    await (store := MemoryStore()).write("nodes/n1/lxc/200.conf", "")
+    with pytest.raises(Conflict, match="already has guests"):
+        begin("", Edit(store))
+
+
+def backup(day: int, identity: str = "7", **more: object) -> Volume:
+    volid = f"nas:backup/vzdump-qemu-100-2030_01_0{day}-00_00_00.vma"
+    return Volume(
+        volid=volid, content="backup", format="vma", size=1, vmid=100, ctime=day, identity=identity, **more
+    )
+
+
+A, B, SHARED = "local:vm-100-disk-0", "local:vm-100-disk-1", "nas:vm-100-disk-0"
+
+
+@pytest.mark.parametrize(
+    ("drives", "existing", "is_home", "expected"),
+    [
+        ([A], [A], True, ways.Way()),
+        ([SHARED], [SHARED], False, ways.Way()),
+        ([A], [A], False, ways.Way(backup(2), spare=(A,))),
+        ([A, B], [B], True, ways.Way(backup(2), spare=(B,))),
+        (["/dev/sdb"], [], False, ways.Way(backup(2))),
+        (["local:base-9-disk-0/vm-100-disk-0"], [A], True, ways.Way(backup(2), spare=(A,))),
+    ],
+)
+def test_a_guest_takes_only_its_whole_primary_or_its_newest_good_backup(
+    drives: list[str], existing: list[str], is_home: bool, expected: ways.Way
+) -> None:
+    found, failed = ways.Found(frozenset({"nas"})), Verification(state="failed", time=1, text="")
+    found.add("nas", [backup(1), backup(2), backup(3, verification=failed), backup(4, "8")])
+    found.add("local", [Volume(volid=name, content="images", format="raw", size=1) for name in existing])
+    config = VmConfig.parse(100, "".join(f"scsi{n}: {name}\n" for n, name in enumerate(drives)))
+    assert ways.choose(config, "7", found, is_home=is_home, storage="") == expected
+
+
+def test_a_guest_waits_for_a_storage_that_may_have_its_disks() -> None:
+    (found := ways.Found()).add("nas", [backup(1)])
+    choose = partial(ways.choose, VmConfig.parse(100, f"scsi0: {A}\n"), "7", found, is_home=True)
+    assert "lacks storage 'local'" in choose(storage="").obstacle and choose(storage="nas").backup
+
+
+def test_retention_spares_other_nodes_and_clusters() -> None:
+    old = [Name(at, node, key) for at in (1, 2) for node in ("n1", "n2") for key in ("a", "b")]
+    assert shelves.expired(Name(3, "n1", "a"), old, {"keep-last": 2}) == [Name(1, "n1", "a")]
+    assert shelves.expired(Name(3, "n1", "a"), old, {}) == []
+
+
+async def test_the_key_is_due_once_and_again_for_a_new_storage() -> None:
+    store, config = MemoryStore(), StorageConfig.parse(LOCAL)
+    assert not keys.is_due(store, config)
+    await store.write("jobs.cfg", "vzdump: a\n\tsettings 1\n\tstorage local\n\tsecond-storage usb\n")
+    assert keys.is_due(store, config)
+    text = await edit_files(store, partial(keys.hand_out, config=config), who="")
+    assert not keys.is_due(store, config)
+    assert keys.is_due(store, StorageConfig.parse(f"{LOCAL}\ndir: usb\n\tpath /usb\n\tcontent backup\n"))
+    key = keys.parse(text).key
+    for pasted in (f"\ufeff{text}\n# mine".replace("\n", "\r\n"), f" {key}\n"):
+        assert keys.parse(pasted).key == key and key not in repr(keys.parse(pasted))
+    for broken in ("", "{}", text[:-9], key[1:]):
+        with pytest.raises(ParameterError, match="has no key"):
+            keys.parse(broken)
+    token = keys.Key(key).encrypt(b"secret")
+    for damaged in (b"", token[:-8], token.swapcase(), b"\xff" * 99):
+        with pytest.raises(KvorumError, match="'x' is damaged"):
+            keys.Key(key).decrypt(damaged, "x")
+
+
+async def test_a_former_node_is_told_from_a_reinstalled_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now = datetime.datetime.now(datetime.UTC)
+    authority, other = certificates.make_authority(now), certificates.make_authority(now)
+    pair = certificates.make_node(authority, "n2", "n2", ["192.0.2.2"], now)
+    lone = Archive("n2", 0, {"nodes/n2/pve-ssl.pem": pair.certificate}, {})
+    assert members.of(lone) == ("", {"n2": ["192.0.2.2"]})
+    (tmp_path / "pem").write_bytes(pair.certificate + pair.key)
+    (context := ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)).load_cert_chain(tmp_path / "pem")
+    former, reinstalled = (
+        record.Record("", 0, "", each.certificate.decode(), {"n2": ["127.0.0.1"]}, {})
+        for each in (authority, other)
+    )
+
+    def answer_twice() -> None:
+        for _ in range(2):
+            peer = context.wrap_socket(listener.accept()[0], True, do_handshake_on_connect=False)
+            with peer, contextlib.suppress(OSError):
+                peer.recv(1)
+
+    monkeypatch.setattr(members, "PROBE_S", 120)
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        listener.settimeout(120)
+        monkeypatch.setattr(members, "PORT", listener.getsockname()[1])
+        with pytest.raises(Conflict, match="--gone n2"):
+            await members.check_gone(former, ())
+        await members.check_gone(former, ["n2"])
+        listener.listen()
+        server = asyncio.create_task(asyncio.to_thread(answer_twice))
+        with pytest.raises(Conflict, match="'n2' still answers"):
+            await members.check_gone(former, ["n2"])
+        await members.check_gone(reinstalled, ())
+        await server
+
+
+def test_each_file_of_a_guest_waits_for_it_or_is_left_behind() -> None:
+    for file in CLUSTER_FILES.declared:
+        if "{vmid}" in file.path and not file.path.startswith("nodes/"):
+            path = file.path.format(vmid=100)
+            assert adoption.STATE.fullmatch(path) or adoption._OF_ANY_GUEST.fullmatch(path), path
