@@ -20,6 +20,7 @@ from kvorum.protection.setup.planning import NODE_PATH
 from kvorum.selftest import guest, report, steps
 from kvorum.selftest.report import Place, Report, Row
 from kvorum.storage import StorageEntry, Storages
+from kvorum.tasks import remote
 
 ANSWER_S, TASK_S, COUNT_S, POLL_S = 60.0, 300.0, 60.0, 0.1
 
@@ -107,12 +108,12 @@ class Vm:
         """Take a step, and wait for its task."""
         node, peers = self.node, self._ctx.service(Peers)
         upid = (await ask(self._ctx, node, steps.OnGuest(action, self.vmid, target), protect.Taken)).upid
-        path, state = f"{NODE_PATH.format(node=node)}/task", protect.Report(has_ended=not upid)
+        path, state = f"{NODE_PATH.format(node=node)}/task", remote.Report(has_ended=not upid)
         try:
             async with asyncio.timeout(TASK_S):
                 while not state.has_ended:
                     answer = await peers.call(node, "GET", path, {"upid": upid}, timeout=ANSWER_S)
-                    state = msgspec.convert(answer, protect.Report, strict=False)
+                    state = msgspec.convert(answer, remote.Report, strict=False)
         except TimeoutError:
             raise KvorumError(f"the task {upid} did not end within {TASK_S:g} s") from None
         if state.error:
