@@ -320,6 +320,7 @@ class Status:
     """The node from which HA has just recovered the guest. HA's decisions don't depend on it.
 
     It stays until the guest runs and that node is back, or until the resource gets another order.
+    The orders that follow a failed start keep it.
     """
 
     @property
@@ -330,6 +331,11 @@ class Status:
         if self.state is State.REQUEST_START_BALANCE:
             return (self.target,)
         return (self.node, self.target) if self.state in MOVING else (self.node,)
+
+    @property
+    def could_not_start(self) -> bool:
+        """Whether HA has given up after failed starts. A user's start then makes it try again."""
+        return self.state is State.ERROR and bool(self.failed_nodes) and not self.damaged
 
     @property
     def is_stranded(self) -> bool:

@@ -30,12 +30,14 @@ class Question(msgspec.Struct, frozen=True):
     text: str
     """The content of notifications.cfg."""
     notification: Notification
+    follows: str = ""
+    """See ``Event.follows``."""
 
 
 def answer(question: Question) -> tuple[str, ...]:
     """Returns the names of the targets that get the notification. Runs in this process, with no deadline."""
     moment = datetime.datetime.fromtimestamp(question.notification.timestamp)
-    return targets_of(Configuration.parse(question.text), question.notification, moment)
+    return targets_of(Configuration.parse(question.text), question.notification, moment, question.follows)
 
 
 async def choose(question: Question, deadline_s: float = DEADLINE_S) -> tuple[str, ...]:
@@ -51,7 +53,8 @@ async def choose(question: Question, deadline_s: float = DEADLINE_S) -> tuple[st
         log.warning(
             "a regular expression in notifications.cfg takes too long, so its rule is treated as a match"
         )
-        return answer(Question(question.text.replace(_REGEX_PREFIX, _INVALID_PREFIX), question.notification))
+        text = question.text.replace(_REGEX_PREFIX, _INVALID_PREFIX)
+        return answer(Question(text, question.notification, question.follows))
 
 
 if __name__ == "__main__":

@@ -10,6 +10,9 @@ A condition is registered with a name and two functions:
 No object is reported twice, even if another node takes over the checks. A file in the store lists the
 reported objects, and only the node that adds an object to this file reports the object. An object is removed
 from the file when the condition no longer applies to it.
+
+A node's failure is told once. The first condition in ``_LOSSES`` that reports the node also adds it to
+``NODE_BACK``. That condition is the reverse of the others: it reports an object when the object is removed.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import msgspec
 
@@ -32,6 +35,8 @@ log = logging.getLogger(__name__)
 
 FILE = "notification-state.json"
 INTERVAL_S = 3 * TICK_S
+NODE_BACK = "node-back"
+_LOSSES = ("fencing", "node-lost")
 
 Reported = Mapping[str, tuple[str, ...]]
 """Maps the name of each condition to the objects that have already been reported for it."""
@@ -40,7 +45,7 @@ FindAffected = Callable[[Collection[str], float], Awaitable[Collection[str]]]
 
 Its arguments are the objects that were already reported, and the time in Unix seconds.
 """
-MakeEvent = Callable[[Sequence[str]], Event]
+MakeEvent = Callable[[Sequence[str]], Event | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,7 @@ class _Condition:
     find_affected: FindAffected
     make_event: MakeEvent
     node_of: Callable[[str], str]
+    follows: Callable[[str], str]
 
 
 class Conditions:
@@ -74,6 +80,7 @@ class Conditions:
         make_event: MakeEvent,
         node_of: Callable[[str], str] = lambda key: "",
         *,
+        follows: Callable[[str], str] = lambda key: "",
         on: Iterable[Source] = (),
         every_s: float | None = INTERVAL_S,
         while_: Callable[[], object] = lambda: True,
@@ -82,23 +89,28 @@ class Conditions:
 
         ``find_affected`` finds the affected objects (here, the storages), and ``make_event`` builds an event
         from them. ``node_of`` returns the node that an object belongs to. There is a separate event for each
-        node, so that a matcher can choose by ``hostname``.
+        node, so that a matcher can choose by ``hostname``. ``follows`` returns an object's ``Event.follows``.
+        An object that outlasts that outage is reported again, as news of its own.
         """
         store = self._store
 
         async def step() -> None:
-            async with self._file_lock:
-                if is_reporter(store.membership, store.node):
-                    await self.check(name)
+            if is_reporter(store.membership, store.node):
+                await self.check(name)
 
         def repeats() -> object:
             return is_reporter(store.membership, store.node) and while_()
 
-        self._conditions[name] = _Condition(find_affected, make_event, node_of)
+        self._conditions[name] = _Condition(find_affected, make_event, node_of, follows)
         on = [*on, store.watch_membership]
         self._unstarted.put_nowait(
             Reconciler(f"condition {name}", step, on=on, every_s=every_s, while_=repeats)
         )
+
+    def reported(self, name: str) -> tuple[str, ...]:
+        """Returns the objects that a condition has reported."""
+        file = self._store.read(FILE)
+        return _read(file.data).get(name, ()) if file is not None else ()
 
     async def run(self) -> None:
         """Check the conditions until cancelled, also those that are added later."""
@@ -111,23 +123,47 @@ class Conditions:
 
         Raises ``KvorumError`` without quorum.
         """
+        async with self._file_lock:
+            await self._check(name)
+
+    async def _check(self, name: str) -> None:
         condition = self._conditions[name]
         file = self._store.read(FILE)
         reported = _read(file.data if file is not None else b"{}")
         before = reported.get(name, ())
         found = await condition.find_affected(before, self._clock())
         affected = tuple(sorted(key for key in found if not is_selftest(self._store, key)))
-        if affected == before:
+        changed, news = _step(reported, name, affected, condition.follows)
+        if changed == reported:
             return
-        changed = {**reported, name: affected}
-        data = msgspec.json.encode({key: value for key, value in changed.items() if value})
-        await self._store.transact([Write(FILE, data)], [Expect.as_read(FILE, file)], who="root@pam")
-        by_node: dict[str, list[str]] = {}
-        for item in affected:
-            if item not in before:
-                by_node.setdefault(condition.node_of(item), []).append(item)
-        for event in [condition.make_event(new) for new in by_node.values()]:
-            await self._notify(event)
+        write = Write(FILE, msgspec.json.encode(changed))
+        await self._store.transact([write], [Expect.as_read(FILE, file)], who="root@pam")
+        groups: dict[tuple[str, str], list[str]] = {}
+        for key, follows in news.items():
+            groups.setdefault((condition.node_of(key), follows), []).append(key)
+        events = [(condition.make_event(keys), follows) for (_, follows), keys in groups.items()]
+        for event, follows in events:
+            if event is not None:
+                await self._notify(replace(event, follows=follows))
+
+
+def _step(
+    reported: Reported, name: str, affected: tuple[str, ...], follows: Callable[[str], str]
+) -> tuple[Reported, dict[str, str]]:
+    """Returns the file's next content, and the objects to report, each with its ``Event.follows``."""
+    before, changed = set(reported.get(name, ())), {**reported, name: affected}
+    if name == NODE_BACK:
+        news = dict.fromkeys(sorted(before.difference(affected)), "")
+    elif name in _LOSSES:
+        lost = reported.get(NODE_BACK, ())
+        news = {node: follows(node) for node in affected if node not in before}
+        changed[NODE_BACK] = tuple(sorted({*lost, *(node for node in news if not news[node])}))
+    else:
+        told = before.difference(reported.get(f"{name} follows", ()))
+        untold = {key: follows(key) for key in affected if key not in told}
+        news = {key: node for key, node in untold.items() if key not in before or not node}
+        changed[f"{name} follows"] = tuple(key for key, node in untold.items() if node)
+    return {key: value for key, value in changed.items() if value}, news
 
 
 def is_reporter(membership: Membership, node: str) -> bool:

@@ -17,20 +17,35 @@ _WORDS = re.compile(r"\^?\(?[\w|-]+\)?\$?")
 
 
 def targets_of(
-    configuration: Configuration, notification: Notification, moment: datetime.datetime
+    configuration: Configuration, notification: Notification, moment: datetime.datetime, follows: str = ""
 ) -> tuple[str, ...]:
     """Returns the names of the targets that get a notification, each once.
 
-    ``moment`` is the local time of the event.
+    ``moment`` is the local time of the event. See ``Event.follows``.
     """
     targets = configuration.targets
     chosen = (
         name
         for matcher in configuration.matchers.values()
         if not matcher.disabled and matches(matcher, notification, moment)
+        if not (follows and _has_heard(matcher, follows, notification, moment))
         for name in matcher.all("target")
     )
     return tuple(name for name in dict.fromkeys(chosen) if name in targets and not targets[name].disabled)
+
+
+def _has_heard(matcher: Entry, node: str, notification: Notification, moment: datetime.datetime) -> bool:
+    """Returns whether a matcher reports the loss of ``node``, and does not name the notification's type."""
+    for text in () if matcher.flag("invert-match") else matcher.all("match-field"):
+        try:
+            if text.partition(":")[2].startswith("type=") and field_rule(text)(notification, moment):
+                return False
+        except ValueError:
+            return False
+    return all(
+        matches(matcher, Notification("", "", "error", 0, {"type": type, "hostname": node}), moment)
+        for type in ("fencing", "node-lost")
+    )
 
 
 def why_unrouted(configuration: Configuration) -> str:

@@ -24,6 +24,10 @@ class Event:
     """Values such as ``hostname`` and ``job-id``. Matchers can compare these and the event's type."""
     data: Mapping[str, object] = field(default_factory=dict)
     """The values that templates can use."""
+    follows: str = ""
+    """The node whose outage is the only cause. Matchers that report that outage leave this event out."""
+    ends: Severity | None = None
+    """For an all-clear: the severity of the alarm. Whoever gets that severity also gets this event."""
 
 
 class Notification(msgspec.Struct, frozen=True):

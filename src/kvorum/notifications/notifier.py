@@ -6,6 +6,8 @@ import time
 import uuid
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable
 from kvorum.guests.selftest_ids import is_selftest
@@ -19,9 +21,6 @@ from kvorum.notifications.senders import Senders
 from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
 from kvorum.store.cluster_log import Severity
-
-_LISTED = ("guest-crashed", "problem")
-"""The types that repeat an entry of the list of problems."""
 
 
 def configuration(store: Store) -> Configuration:
@@ -50,11 +49,14 @@ class Notifier:
             return
         notification = self._render(event)
         file = self._store.read(FILE)
-        names = await choose(Question(readable(file.text) if file else "", notification))
-        for name in names:
-            if event.type not in _LISTED or await self._is_set_up(name):
+        text = readable(file.text) if file else ""
+        names = await choose(Question(text, notification, event.follows))
+        if event.ends:
+            names += await choose(Question(text, replace(notification, severity=event.ends)))
+        for name in dict.fromkeys(names):
+            if await self._is_set_up(name):
                 await self._deliveries.put(notification, name)
-        if not names:
+        if not names and not event.follows:
             self._deliveries.skip(notification, matching.why_unrouted(configuration(self._store)))
 
     async def mail(self, event: Event, mailto: Sequence[str]) -> None:
@@ -84,12 +86,14 @@ class Notifier:
         target = configuration(self._store).targets.get(waiting.target)
         if target is None or target.disabled:
             raise TargetGone("the target is disabled or was removed")
+        if not await self._is_set_up(waiting.target):
+            raise TargetGone("this node has no mail server")
         return await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
 
     async def _is_set_up(self, name: str) -> bool:
         """The untouched built-in target is not set up on a node without a mail server.
 
-        Each entry of the list of problems would otherwise cause a second one, about the undelivered mail.
+        Once root@pam has an address, the problem ``mail-package-missing`` asks for one.
         """
         target = configuration(self._store).targets.get(name)
         return target is None or target.origin != "builtin" or await self._senders.has_sendmail()

@@ -12,8 +12,8 @@ from kvorum.core import reconciler
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.reconciler import Reconciler
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.notifications import cluster_state, crashes
-from kvorum.notifications.conditions import INTERVAL_S, Conditions
+from kvorum.notifications import cluster_state, crashes, outages
+from kvorum.notifications.conditions import INTERVAL_S, NODE_BACK, Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.notifications.root_mail.spool import RootMail
@@ -37,6 +37,7 @@ async def running(
     tasks = asyncio.create_task(deliveries.run()), asyncio.create_task(conditions.run())
     watches = (
         root_mail.reconciler,
+        outages.publisher(store),
         crashes.reporter(manager, notifier.notify),
         _members(store, lost, notifier),
     )
@@ -69,6 +70,7 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
         nodes,
         lambda names: cluster_state.node_lost(names, store.membership),
         node_of=lambda name: name,
+        follows=lambda name: name if name in conditions.reported(NODE_BACK) else "",
         while_=lambda: store.membership.online != store.membership.nodes,
     )
     conditions.add(

@@ -102,11 +102,8 @@ has succeeded.
 """,
     ),
     "fencing": (
-        "Node '{{node}}' is being fenced",
-        """\
-The HA manager has lost node '{{node}}' and waits until it is certainly off. Then it starts the node's guests
-on other nodes.
-""",
+        "Node '{{node}}' is lost",
+        "HA makes sure that node '{{node}}' is off (fencing). Then it starts its guests on other nodes.\n",
     ),
     "ha-recovered": (
         "{{#if (gt count 1)}}{{count}} guests of node '{{failed-node}}' run"
@@ -126,6 +123,18 @@ Node '{{node}}' does not answer the other nodes of the cluster '{{cluster}}'.
 Answering: {{online}} of {{nodes}} nodes.
 """,
     ),
+    "node-back": (
+        "Node '{{node}}' is back{{#if protected}}, and the guests are protected again{{/if}}"
+        "{{#if problems}}, but problems remain{{/if}}",
+        """\
+{{#each problems}}
+{{this}}
+{{/each}}
+{{#unless problems}}
+The failure is over. Nothing waits for node '{{node}}' any more.
+{{/unless}}
+""",
+    ),
     "quorum-lost": (
         "The cluster has no quorum",
         """\
@@ -141,11 +150,18 @@ Start the missing nodes. Run "pvecm status" to see which nodes are needed.
 """,
     ),
     "ha-error": (
-        "{{guest}} can't be kept running",
+        "{{guest}} {{#if start}}could not start{{else}}can't be kept running{{/if}}",
         """\
-The HA manager stopped trying to run {{guest}} on node '{{node}}': its state is "error".
+{{#each guests}}
+{{#if source}}The rescue from node '{{source}}' has failed. {{/if}}\
+HA has given up on {{guest}} on node '{{node}}'{{#if reason}}: {{reason}}{{/if}}.
+{{/each}}
 
-Fix the cause, then set its requested state to "disabled", and then to "started" again.
+{{#if start}}
+Mend the cause. Then click "Try again" in the overview, or start the guest.
+{{else}}
+Mend the cause. Then set its requested state to "disabled", and then to "started" again.
+{{/if}}
 """,
     ),
     "guest-crashed": (
@@ -246,7 +262,8 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "ha-recovered": ("failed-node", "count", "guests"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
-    "ha-error": ("vmid", "guest", "node"),
+    "ha-error": ("vmid", "guest", "node", "start", "guests"),
+    "node-back": ("node", "protected", "problems"),
     "guest-crashed": ("vmid", "guest", "node", "time", "reason", "details", "count"),
     "cluster-update": ("stopped", "message"),
     "storage-full": ("storages",),

@@ -5,6 +5,9 @@
 
 Entries share a cause if they say the same about several nodes or guests, such as "has no bridge". An entry is
 a *consequence* if it ends by itself with another problem, such as a failed replication to an offline node.
+
+After a node's return, the consequences of its outage belong to the notice ``node-returning``. They count by
+themselves if they outlast the node's start, unless a copy for their guest is still making progress.
 """
 
 from __future__ import annotations
@@ -14,19 +17,20 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 
-from kvorum.core.problems import ObjectType, Problem, Severity
+from kvorum.core.problems import Object, ObjectType, Problem, Severity
 from kvorum.problems.cluster import Entry
 
+RETURNING = "node-returning"
 _PARTICULARS = frozenset(
     {"node", "vmid", "job", "address", "addresses", "name", "guests", "command", "remedy"}
-    | {"percent", "free", "seconds", "days", "count", "time"}
+    | {"percent", "free", "seconds", "days", "count", "time", "awaits"}
 )
 """The values that differ between the entries of one cause, or that change while a problem lasts."""
 _OWN_CAUSE = re.compile(r"(disk|link|file-system|thin-pool|lvm|container-volume|clocks?)-(?!health|unsync).*")
 """The codes about one part of one node or guest. Two failing disks have two causes."""
 _DATA_AT_RISK = re.compile(
     r"backup-(failed|test-failed|overdue|missing|package-missing)"
-    r"|replication-failed|replica-(differed|outdated|not-in-sync|unannounced|kept)"
+    r"|replication-failed|replica-(differed|outdated|not-in-sync|stalled|unannounced|kept)"
     r"|guest-disk-(failed|errors)"
     r"|ha-(unprotected|old-replica)|disk-(failing|silent|damaged|pool-degraded)|storage-full"
     r"|thin-pool-(broken|filling|metadata)|ceph-pool-filling|container-volume-errors|(nfs|smb)-mount-unsafe"
@@ -39,6 +43,18 @@ _OF_FAILED_DISK = (
 )
 _OF_TARGET = frozenset({"replication-failed", "replica-outdated", "replica-not-in-sync"})
 """The codes whose value ``target`` is the node of a replica."""
+_OF_STARTUP = frozenset(
+    {
+        "node-silent",
+        "corosync-unreachable",
+        "api-port-closed",
+        "migration-ports-closed",
+        "clock-unsynchronised",
+    }
+)
+"""The codes that a node can have while its services start."""
+_SEEN_AT_STARTUP = frozenset({"ha-off", "qdevice-lost"})
+"""The same for the entries that only show on that node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +64,9 @@ class Surroundings:
     absent: Set[str] = frozenset()
     """The nodes that are offline."""
     targets: Mapping[int, Collection[str]] = field(default_factory=dict)
-    """The targets of each guest's enabled replication jobs."""
+    """Both ends of each guest's enabled replication jobs. A job turns round only at a failover's end."""
+    starting: Set[str] = frozenset()
+    """The nodes that have just returned."""
 
 
 @dataclass(slots=True)
@@ -68,13 +86,36 @@ def risks_data(problem: Problem) -> bool:
 
 def awaited_node(problem: Problem, around: Surroundings) -> str:
     """Returns the offline node without which a guest has no fresh replica, or "" for any other problem."""
+    return min(around.absent & _replica_nodes(problem, around), default="")
+
+
+def _replica_nodes(problem: Problem, around: Surroundings) -> set[str]:
+    """Returns the nodes on which a fresh replica would end a problem."""
     values = problem.values
     if problem.code in _OF_TARGET:
-        return str(values["target"]) if values.get("target") in around.absent else ""
-    lacks_replica = problem.code == "ha-unprotected" and values.get("cause") == "replica"
+        return {str(values.get("target"))}
+    lacks_replica = problem.code == "ha-unprotected" and values.get("cause") in ("replica", "too-old")
     if (lacks_replica or problem.code == "ha-old-replica") and isinstance(vmid := values.get("vmid"), int):
-        return min(around.absent & set(around.targets.get(vmid, ())), default="")
-    return ""
+        return set(around.targets.get(vmid, ()))
+    return set()
+
+
+def with_returns(findings: Iterable[Entry], around: Surroundings) -> list[Entry]:
+    """Adds an entry for each node that is back, and that other entries still wait for."""
+    findings = list(findings)
+    if not around.starting and not any(_is_progress(each.problem) for each in findings):
+        return findings
+    ids = (cause.id.partition(":") for cause in by_cause(findings, around))
+    return findings + [Entry(_returning(node), (node,)) for code, _, node in ids if code == RETURNING]
+
+
+def _returning(node: str) -> Problem:
+    message, remedy = f"Node {node} is back and catching up.", "This ends by itself."
+    return Problem("node-returning", Severity.NOTICE, Object.node(node), message, remedy, {"node": node})
+
+
+def _is_progress(problem: Problem) -> bool:
+    return problem.code.endswith("-catching-up") and "awaits" in problem.values
 
 
 def by_cause(findings: Iterable[Entry], around: Surroundings) -> list[Cause]:
@@ -86,11 +127,17 @@ def by_cause(findings: Iterable[Entry], around: Surroundings) -> list[Cause]:
     failed = {
         f.problem.object: cause_id(f.problem) for f in findings if f.problem.code == "guest-disk-failed"
     }
+    filling: dict[Object, set[str]] = {}
+    for problem in (f.problem for f in findings if _is_progress(f.problem)):
+        filling.setdefault(problem.object, set()).add(str(problem.values["awaits"]))
     causes: dict[str, Cause] = {}
     for finding in findings:
         leading = _leading_cause(finding.problem, around, bridgeless)
         if not leading and finding.problem.code in _OF_FAILED_DISK:
             leading = failed.get(finding.problem.object, "")
+        if not leading and (returned := around.starting | filling.get(finding.problem.object, set())):
+            node = min(returned & _starts_awaited(finding, around), default="")
+            leading = node and f"{RETURNING}:{node}"
         id = leading or cause_id(finding.problem)
         cause = causes.setdefault(id, Cause(id))
         (cause.consequences if leading else cause.entries).append(finding)
@@ -104,12 +151,38 @@ def _leading_cause(problem: Problem, around: Surroundings, bridgeless: Mapping[s
         return _offline_id(node)
     if code == "corosync-unreachable" and object.id in around.absent:
         return _offline_id(object.id)
-    lacks_nodes = code == "ha-no-majority" or (code == "ha-unprotected" and values.get("cause") == "alone")
-    if lacks_nodes and around.absent:
+    if values.get("awaits") in around.absent:
+        return _offline_id(str(values["awaits"]))
+    if _lacks_nodes(problem) and around.absent:
         return _offline_id(min(around.absent))
     if code == "guest-bridge-missing" and values.get("bridge") == "vmbr0":
         return bridgeless.get(str(values.get("node")), "")
     return ""
+
+
+def _lacks_nodes(problem: Problem) -> bool:
+    kind = problem.code, problem.values.get("cause")
+    return problem.code == "ha-no-majority" or kind in (
+        ("ha-unprotected", "alone"),
+        ("read-only", "new-vote"),
+    )
+
+
+def _starts_awaited(finding: Entry, around: Surroundings) -> Set[str]:
+    """Returns the nodes whose recent return would explain an entry."""
+    problem, nodes = finding
+    if "awaits" in problem.values or problem.code == "replication-failed":  # any other error is a fault
+        return {str(problem.values.get("awaits", ""))}
+    if problem.code in _OF_STARTUP:
+        return {problem.object.id}
+    if problem.code in ("link-down", "link-loss"):
+        return set(nodes) if len(nodes) == 2 else {problem.object.id}
+    if _lacks_nodes(problem):
+        return around.starting
+    if problem.code in _SEEN_AT_STARTUP:
+        return set(nodes) if around.starting >= set(nodes) else set()
+    ends = _replica_nodes(problem, around)
+    return {*ends, *nodes} if ends and problem.code != "ha-old-replica" else set()
 
 
 def _offline_id(node: str) -> str:
@@ -119,8 +192,8 @@ def _offline_id(node: str) -> str:
 def cause_id(problem: Problem) -> str:
     """Returns the id of the cause that a problem has, unless it only follows from another problem."""
     code, object = problem.code, problem.object
-    if code == "node-offline":
-        return _offline_id(object.id)
+    if code in ("node-offline", RETURNING):
+        return f"{code}:{object.id}"
     common = {name: value for name, value in problem.values.items() if name not in _PARTICULARS}
     if code == "replica-not-in-sync":  # its reason has a duration
         common.pop("reason", None)

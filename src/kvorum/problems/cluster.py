@@ -14,6 +14,7 @@ from kvorum.cluster.watch import report as watch
 from kvorum.cluster.watch.clocks import median
 from kvorum.core.features import NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.ha.status.reports import ENABLE
 from kvorum.notifications.cluster_state import FULL_USAGE
 from kvorum.problems import report
 from kvorum.storage.statistics import StorageRecord
@@ -22,6 +23,7 @@ from kvorum.store import Membership
 _REPORTS_SINCE = "0.3"
 _FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-old-replica", "slow-watchdog"})
 """The codes whose messages begin with "If node ... fails"."""
+_OF_ONLINE_NODE = _FORECASTS | {"api-port-closed", "migration-ports-closed"}
 
 
 class Entry(NamedTuple):
@@ -55,17 +57,21 @@ def reported(
 
 
 def _is_overtaken(problem: Problem, membership: Membership) -> bool:
-    """Returns whether a problem predicts the failure of a node that is offline already.
+    """Returns whether a problem assumes that a node is online, which has failed since.
 
     A node's report is older than the membership, and may not be renewed while the node has no quorum.
     """
     node = problem.values.get("node")
-    return problem.code in _FORECASTS and node in membership.nodes and not membership.is_online(str(node))
+    return (
+        problem.code in _OF_ONLINE_NODE and node in membership.nodes and not membership.is_online(str(node))
+    )
 
 
 def _read_only(node: str, reason: str) -> Problem:
     reason = reason.rstrip(".") or "no quorum"
     cause = {"cause": "no-quorum"} if re.match(r"no quorum($|: \d+ of)", reason) else {}
+    if reason.startswith("the QDevice has only just"):
+        cause = {"cause": "new-vote"}
     return Problem(
         code="read-only",
         severity=Severity.ERROR,
@@ -108,6 +114,29 @@ def _silent(node: str) -> Problem:
         "pve-cluster' there.",
         values={"node": node},
     )
+
+
+def ha_off(nodes: Iterable[str], *, has_manager: bool) -> Iterator[Entry]:
+    """Yields one entry for the nodes that lack HA's services, if there are any."""
+    if nodes := tuple(sorted(nodes)):
+        problem = Problem(
+            code="ha-off",
+            severity=Severity.WARNING if has_manager else Severity.ERROR,
+            object=Object.cluster(),
+            message=f"HA does not run on {', '.join(nodes)}, so it can't start guests there.",
+            remedy=f"Run there: {ENABLE}",
+            values={"nodes": ", ".join(nodes)},
+        )
+        yield Entry(problem, nodes)
+
+
+HA_DISARMED = Problem(
+    code="ha-disarmed",
+    severity=Severity.WARNING,
+    object=Object.cluster(),
+    message="HA is disarmed, so no guest is restarted when its node fails.",
+    remedy="When your work is done, run 'ha-manager crm-command arm-ha'.",
+)
 
 
 def versions_differ(versions: NodeVersions) -> Iterator[Entry]:

@@ -8,9 +8,17 @@ from functools import cache
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.memo import Memo
 from kvorum.guests.registry import owners
+from kvorum.ha import closing
+from kvorum.ha.manager import status_file
+from kvorum.ha.model import Request
+from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.status.guest_states import parsed_resources, parsed_status
+from kvorum.ha.status.reports import CRM, LRM
+from kvorum.notifications import outages
 from kvorum.problems import cluster
-from kvorum.problems.causes import Surroundings
+from kvorum.problems.causes import Surroundings, with_returns
 from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
 from kvorum.replication.jobs.config import jobs
@@ -21,6 +29,8 @@ from kvorum.storage.statistics import read_records
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
+_RESOURCES = Memo(parsed_resources)
+
 
 def listed(
     store: Store, reports: Mapping[str, bytes], is_allowed: Rights, only_node: str | None = None
@@ -30,17 +40,35 @@ def listed(
     placement = Placement(
         lambda: owners(guests()), lambda: _storages(store), lambda vmid: GuestType.of_id(guests(), vmid)
     )
-    return listing(_findings(store, reports), is_allowed, placement, only_node)
+    return listing(
+        with_returns(_findings(store, reports), surroundings(store)), is_allowed, placement, only_node
+    )
 
 
 def surroundings(store: Store) -> Surroundings:
     """Returns what ``causes.by_cause`` must know about the cluster."""
-    absent = set(store.membership.nodes) - {store.node, *store.membership.online}
     targets: dict[int, list[str]] = {}
-    for job in jobs(store).values() if absent else ():
+    for job in jobs(store).values():
         if not (job.disabled or job.removing):
-            targets.setdefault(job.vmid, []).append(job.target)
-    return Surroundings(absent, targets)
+            targets.setdefault(job.vmid, []).extend((job.target, job.source))
+    return Surroundings(outages.absent(store), targets, outages.starting(store))
+
+
+def has_ha(store: Store) -> bool:
+    """Returns whether HA is to manage any guest."""
+    return any(each.request is not Request.IGNORED for each in _RESOURCES.of(store.read(RESOURCES)).values())
+
+
+def _of_ha(store: Store, online: set[str]) -> Iterator[Entry]:
+    if not (store.membership.quorate and has_ha(store)):
+        return
+    if (record := store.read(status_file.FILE)) is not None and parsed_status(record.text).disarm:
+        yield Entry(cluster.HA_DISARMED, ())
+    has_manager, starting = bool(store.published(CRM)), outages.starting(store)
+    without = online - store.published(LRM).keys() if has_manager else online
+    without = {node for node in without if not store.published(closing.NODE_KEY).get(node)}
+    for nodes in (without - starting, without & starting):
+        yield from cluster.ha_off(nodes, has_manager=has_manager)
 
 
 def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
@@ -49,6 +77,7 @@ def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     measured = watch.decode({n: data for n, data in store.published(watch.KEY).items() if n in online})
     measured |= {node: watch.Report() for node in sorted(online - measured.keys())}
     yield from cluster.reported(store.node, membership, versions, reports)
+    yield from _of_ha(store, online)
     yield from cluster.versions_differ(versions)
     yield from cluster.faulty_links(measured)
     yield from cluster.wrong_clocks(measured)

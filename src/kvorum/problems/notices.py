@@ -15,7 +15,7 @@ from kvorum.core.problems import ObjectType, Problem, Severity
 from kvorum.guests.status.statistics import read_records
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
-from kvorum.problems import acknowledgements, report
+from kvorum.problems import acknowledgements, report, returns
 from kvorum.problems.acknowledgements import Acknowledgements
 from kvorum.problems.causes import Cause, by_cause, cause_id
 from kvorum.problems.cluster import Entry
@@ -35,6 +35,7 @@ OWN_TYPE: Mapping[str, str] = {
     "guest-crashed": "guest-crashed",
     "ha-error": "ha-error",
     "node-offline": "node-lost",
+    "node-returning": "node-back",
     "read-only": "quorum-lost",
     "replica-not-in-sync": "replica-not-in-sync",
     "replica-outdated": "replica-outdated",
@@ -42,6 +43,8 @@ OWN_TYPE: Mapping[str, str] = {
     "storage-full": "storage-full",
 }
 """The codes that another type of notification reports, each with that type."""
+_UNTOLD = frozenset({*OWN_TYPE, "ha-disarmed"})
+"""Only an administrator disarms HA, and needs no message about that."""
 _DETAILS = ("reason", "cause", "signs")
 """The values that may change while a failure lasts, such as its error message."""
 
@@ -93,7 +96,7 @@ class NewProblems:
             if cause.id in known and known[cause.id].covers(cause):
                 continue
             for entry in cause.entries:
-                if entry.problem.code not in OWN_TYPE and not (key := Key.of(entry.problem)).is_among(
+                if entry.problem.code not in _UNTOLD and not (key := Key.of(entry.problem)).is_among(
                     reported
                 ):
                     waiting.setdefault(key, []).append(entry)
@@ -131,7 +134,8 @@ class NewProblems:
 
 
 def register(conditions: Conditions, store: Store) -> None:
-    """Send the notifications of the type ``problem``."""
+    """Send the notifications of the types ``problem`` and ``node-back``."""
+    returns.register(conditions, store)
     new = NewProblems()
 
     async def find(reported: Collection[str], now: float) -> Collection[str]:

@@ -30,6 +30,7 @@ from kvorum.problems.checks import (
     sandbox,
     storages,
 )
+from kvorum.problems.checks.port_listener import KEY as TEST_PORTS
 from kvorum.problems.checks.port_listener import PortListener
 from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
@@ -38,7 +39,7 @@ from kvorum.store import Edit, Store, edit_files
 
 EXPIRY_S = 5.0
 """The shortest pause between two looks for acknowledgements that have ended."""
-_SILENT = frozenset({"node-offline", "node-silent"})
+_SILENT = frozenset({"node-offline", "node-silent", "node-returning"})
 
 
 def add_checks(
@@ -64,7 +65,9 @@ def add_checks(
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
         checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
         checks.add("cluster-size", partial(size_problems, store), on=[members])
-        checks.add("ports", partial(ports.check, store), every_s=20, on=[members])
+        checks.add(
+            "ports", partial(ports.check, store), every_s=20, on=[members, store.on_published(TEST_PORTS)]
+        )
         on: list[Source] = [members, kernel.changes, store.on_files("datacenter.cfg")]
         checks.add("migration-network", partial(ports.check_networks, store), on=on)
 

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.core.loading import load
+from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S
 from kvorum.core.recovery import Recovery
 from kvorum.ha import service as ha_service
@@ -56,7 +57,7 @@ from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
-from kvorum.replication.jobs.problems import OutdatedReplicas, find_problems
+from kvorum.replication.jobs.problems import CatchUps, OutdatedReplicas, find_problems, outage_behind
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.verifier import Verifier
@@ -197,19 +198,23 @@ def _verifier(base: Base) -> Verifier:
 
 def _watch_replicas(base: Base, conditions: Conditions) -> None:
     store, get, checks = base.store, base.services.get, base.services.checks
-    reader, is_due, announcement = get(FreshnessReader), get(Runner).is_due, get(Failovers).announcement
+    reader, runner, announcement = get(FreshnessReader), get(Runner), get(Failovers).announcement
     outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
-    checks.add(
-        "replication", lambda: find_problems(store, reader, is_due, announcement.left_out), every_s=TICK_S
-    )
+    catch_ups, follows = CatchUps(store, reader), partial(outage_behind, store, reader)
+
+    async def find() -> list[Problem]:
+        faults = await find_problems(store, reader, runner.is_due, announcement.left_out, runner.is_excused)
+        return faults + await catch_ups.problems()
+
+    checks.add("replication", find, every_s=TICK_S)
     checks.add(
         "kept-copies",
         partial(copy_problems.find_problems, store, base.storages, get(LastStates)),
         every_s=TICK_S,
     )
     checks.add("sync-replication", alone.problems, every_s=TICK_S)
-    conditions.add("replica-outdated", outdated.find, outdated.event)
-    conditions.add("replica-not-in-sync", alone.find, alone.event)
+    conditions.add("replica-outdated", outdated.find, outdated.event, follows=follows)
+    conditions.add("replica-not-in-sync", alone.find, alone.event, follows=follows)
 
 
 def ha(base: Base) -> Part:

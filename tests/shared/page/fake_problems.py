@@ -19,6 +19,8 @@ async def problems(request: web.Request) -> web.Response:
     rows = [
         problem("node-offline", f"node/{node}", f"Node {node} is offline.", node=node) for node in offline
     ]
+    if world.ha.resources and (nodes := ", ".join(sorted(world.online - world.ha.agents))):
+        rows.append(problem("ha-off", "cluster", f"HA does not run on {nodes}.", "warning", nodes=nodes))
     return data(rows + world.problems)
 
 

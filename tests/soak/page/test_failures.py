@@ -156,10 +156,11 @@ def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, s
     page.reload()
     history = page.get_by_role("region", name="Failures and failovers")
     entries = history.locator("dd")
-    lost = "VM 100 started from its replica on pve. The last 2m 25s before the failure on pve2 are lost."
+    lost = "VM 100 was switched to its replica on pve. The last 2m 25s before the failure on pve2 are lost."
     expect(entries).to_have_count(8)
+    history.locator("summary").click()
     history.get_by_role("button", name="Show older entries").click()
-    node = "Node pve2 was lost. VMs 100, 110 were running there."
+    node = "Node pve2 was lost. VM 100, VM 110 were running there."
     expect(entries).to_have_text(
         [lost, "HA took VM 1000 from pve2 to pve.", node, *["Node pve3 is back."] * 6]
     )
@@ -233,7 +234,7 @@ def test_a_problems_cause_and_a_switch_by_hand_are_german(
     main = logged_in(open_page(locale="de-DE")).get_by_role("main")
     expect(main).to_contain_text("Aktivieren Sie VT-x")
     expect(main).to_contain_text(
-        "VM 100 wurde von Hand auf ihr Replikat auf pve umgestellt. Es fehlen bis zu 9"
+        "VM 100 wurde von Hand auf das Replikat auf pve umgestellt. Es fehlen bis zu 9"
     )
 
 

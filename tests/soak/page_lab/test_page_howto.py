@@ -205,7 +205,7 @@ def test_three_standalone_nodes_become_a_cluster_whose_vm_survives_its_node(
         for name in ("Datacenter", "web"):
             page.get_by_role("treeitem").get_by_text(name, exact=True).click()
             expect(history(page)).to_contain_text(f"Node {lost} was lost. VM 100 was running there.")
-            expect(history(page)).to_contain_text("VM 100 started from its replica on n1.")
+            expect(history(page)).to_contain_text("VM 100 was switched to its replica on n1.")
             history(page).scroll_into_view_if_needed()
             save_screenshots(page, f"howto-history-{name.lower()}")
 

@@ -83,9 +83,10 @@ def test_a_failure_is_told_from_the_cut_to_the_nodes_return(root: Page, cluster:
         ".observe(head, {subtree: true, childList: true, characterData: true}) }"
     )
     cluster.loop.call_soon_threadsafe(promotion.set)
-    told = r"100 web runs on n1 again\. It lost up to \d+ \w+\. It has no replica until n3 is back\."
+    told = r"100 web runs on n1 again\. It lost up to \d+ \w+\."
     expect(banner).to_contain_text(re.compile(told), timeout=LONG_MS)
     assert root.evaluate("[...states]") == ["running"]
+    expect(problems).to_contain_text("Without a fresh replica until n3 is back", timeout=LONG_MS)
     expect(root.get_by_role("main")).not_to_contain_text("failed:")
 
     banner.get_by_role("button", name="Start from the replica on n2").click()
@@ -105,12 +106,12 @@ def test_a_failure_is_told_from_the_cut_to_the_nodes_return(root: Page, cluster:
 
     visit(root, "100")
     banner.get_by_role("button", name="Replicate to n2").click()
-    expect(banner).to_contain_text("It has a replica on n2.", timeout=LONG_MS)
+    expect(banner).to_contain_text("A replica is on n2.", timeout=LONG_MS)
 
     sending = held(nodes, Sender, "run")
     visit(root, "101/replication")
     cluster.run(nodes["n3"].boot())
-    expect(banner).to_contain_text("Its replica on n3 is catching up, 0 %.", timeout=LONG_MS)
+    expect(banner).to_contain_text("The replica on n3 is catching up, 0 %.", timeout=LONG_MS)
     jobs = root.get_by_role("region", name="Replication")
     expect(jobs).to_contain_text("catching up, 0 %", timeout=LONG_MS)
     expect(jobs.locator(".kv-bad")).to_have_count(0)

@@ -93,7 +93,9 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
     visit(root, "100")
     root.reload()
     history = root.get_by_role("region", name="Failures and failovers")
-    expect(history).to_contain_text(re.compile(r"VM 100 started from its replica on n[12]"), timeout=LONG_MS)
+    expect(history).to_contain_text(
+        re.compile(r"VM 100 was switched to its replica on n[12]"), timeout=LONG_MS
+    )
 
 
 def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(

@@ -75,10 +75,10 @@ async def test_a_start_that_ha_gives_up_fails_with_the_reason(three_nodes: Three
     start = await post(three_nodes, "status/start")
     assert not start.succeeded and "HA could not start vm:100" in start.status
     assert "-no-such-option" in start.log and three_nodes.ha_state(100) == "error"
-    assert start.status.endswith("--state disabled) and start it again")
-    for path, parameters in (("status/start", {}), ("migrate", {"target": "n2"})):
-        with pytest.raises(KvorumError, match=r"after an error.*ha-manager set vm:100 --state disabled"):
-            await three_nodes.call("POST", f"{VM}/{path}", parameters)
+    assert start.status.endswith("fix the cause, and start it again")
+    assert "-no-such-option" in (await post(three_nodes, "status/start")).log, "HA has tried again"
+    with pytest.raises(KvorumError, match=r"after an error.*ha-manager set vm:100 --state disabled"):
+        await three_nodes.call("POST", f"{VM}/migrate", {"target": "n2"})
     async with asyncio.timeout(60):
         while "The last error was" not in str(await three_nodes.call("GET", "/cluster/ha/status/current")):
             await asyncio.sleep(0.05)

@@ -38,7 +38,10 @@ async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
     assert [(event.type, event.fields["hostname"]) for event in events] == [("fencing", "n3")]
     await write_manager_record("unknown", "error")
     assert events[1].type == "ha-error"
-    assert events[1].data == {"vmid": "100", "guest": "VM 100", "node": "n3"}
+    assert events[1].data == {
+        "vmid": "100", "guest": "VM 100", "node": "n3", "start": False,
+        "guests": [{"guest": "VM 100", "node": "n3", "source": "", "reason": ""}],
+    }  # fmt: skip
     await store.write("ha/manager_status", "{")
     await conditions.check("ha-error")
     await write_manager_record("unknown", "error")
@@ -147,3 +150,22 @@ async def test_a_guest_that_stays_off_is_not_reported_at_its_later_start() -> No
     await cluster.sees(0, state="stopped")
     await cluster.sees(1, source="")
     assert not cluster.texts
+
+
+async def test_twenty_guests_that_start_or_fail_one_by_one_are_one_message_each_way() -> None:
+    store, events, now = MemoryStore("n1"), list[Event](), 0.0
+
+    async def notify(event: Event) -> None:
+        events.append(event)
+
+    conditions = Conditions(store, notify, clock=lambda: now)
+    notices.register(conditions, store)
+    guests = {f"vm:{100 + n}": {"state": "started", "node": "n1", "recovered_from": "n2"} for n in range(20)}
+    for number, guest in enumerate(guests.values()):
+        guest |= {"state": "error"} if number % 2 else {"running": "1"}
+        now += notices.GATHER_S / 3
+        await store.write("ha/manager_status", json.dumps({"service_status": guests}))
+        for name in ("ha-recovered", "ha-error"):
+            await conditions.check(name)
+    assert [event.type for event in events] == ["ha-recovered", "ha-error"]
+    assert events[0].data["count"] == 10 and str(events[1].data["guest"]).count("VM") == 10

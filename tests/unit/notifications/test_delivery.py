@@ -93,7 +93,7 @@ async def test_a_mail_reaches_all_recipients_by_smtp(tmp_path: Path) -> None:
             await node.settled()
     [(recipients, mail)] = box.mails
     assert recipients == ["max@example.com", "eva@example.com"]
-    assert mail["Subject"] == "Node 'n3' is being fenced"
+    assert mail["Subject"] == "Node 'n3' is lost"
     assert mail["From"] == "Kvorum <pve@example.com>"
     assert "n3" in mail.get_content()
 
@@ -118,7 +118,7 @@ async def test_it_waits_for_a_server_that_is_off_also_over_a_restart(tmp_path: P
                 while len(box.mails) < 2:
                     await asyncio.sleep(0.01)
             await after.settled()
-    assert [mail["Subject"] for _, mail in box.mails] == ["Node 'n3' is being fenced", "Test notification"]
+    assert [mail["Subject"] for _, mail in box.mails] == ["Node 'n3' is lost", "Test notification"]
     assert not before.notes + after.notes
 
 
@@ -168,7 +168,7 @@ async def test_after_two_days_it_is_given_up_and_noted(tmp_path: Path) -> None:
     async with node.running():
         await node.settled()
     [note] = node.notes
-    assert "'Node 'n3' is being fenced' to 'relay' was not delivered within 48 hours" in note
+    assert "'Node 'n3' is lost' to 'relay' was not delivered within 48 hours" in note
 
 
 async def test_sendmail_gets_mails_for_root_and_for_a_job(tmp_path: Path) -> None:
@@ -177,7 +177,7 @@ async def test_sendmail_gets_mails_for_root_and_for_a_job(tmp_path: Path) -> Non
         await notifier.notify(EVENT)
         await node.settled()
         assert (tmp_path / "arguments").read_text().split()[-3:] == ["root@n1.example.com", "--", "root"]
-        assert "\nSubject: Node 'n3' is being fenced\n" in (tmp_path / "mail").read_text()
+        assert "\nSubject: Node 'n3' is lost\n" in (tmp_path / "mail").read_text()
         await notifier.mail(EVENT, ["max@example.com"])
         await node.settled()
         assert (tmp_path / "arguments").read_text().split()[-1] == "max@example.com"
@@ -240,7 +240,7 @@ async def test_a_users_own_template_comes_first_unless_it_fails(tmp_path: Path) 
         await node.settled()
     mail = (tmp_path / "mail").read_text()
     assert "Subject: n3 is gone from n1.example.com" in mail
-    assert "The HA manager" in mail
+    assert "HA makes sure" in mail
     assert "<b>n3</b>" in mail
 
 
@@ -251,7 +251,7 @@ async def test_bytes_that_are_no_utf_8_are_delivered(tmp_path: Path) -> None:
         await notifier.notify(Event("fencing", "error", {"hostname": odd}, {"node": odd}))
         await node.settled()
     mail = message_from_bytes((tmp_path / "mail").read_bytes(), policy=policy.default)
-    assert mail["Subject"] == "Node 'café' is being fenced"
+    assert mail["Subject"] == "Node 'café' is lost"
 
 
 def test_the_full_name_is_found_without_a_name_server(tmp_path: Path) -> None:
@@ -430,3 +430,11 @@ async def test_the_mails_of_users_leave_room_for_other_notifications(tmp_path: P
     await node.notifier.notify(EVENT)
     assert len(node.deliveries.waiting) == MAX_USERS_MAILS + 2
     assert ["to 'tenant@example.com' was dropped" in note for note in node.notes] == [True]
+
+
+async def test_the_untouched_built_in_target_rests_without_a_mail_server(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.sendmail.unlink()
+    async with node.running() as notifier:
+        await notifier.notify(EVENT)
+        assert not node.deliveries.waiting and not node.notes and await node.problems() == []

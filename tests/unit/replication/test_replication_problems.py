@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 import time
+from unittest.mock import AsyncMock, Mock
 
+import msgspec
+import pytest
 from memory_store import MemoryStore
 
+from kvorum.core import clock
+from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
-from kvorum.replication.jobs.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
-from kvorum.replication.jobs.problems import NO_REPLICA_S, OutdatedReplicas, find_problems
+from kvorum.notifications import outages
+from kvorum.replication.jobs import notice, schedule
+from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, ERRORS_KEY, FreshnessReader, encode_errors
+from kvorum.replication.jobs.problems import NO_REPLICA_S, STALL_S, CatchUps, OutdatedReplicas, find_problems
+from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership
@@ -58,3 +67,46 @@ async def test_a_job_that_silently_makes_no_restore_point_causes_a_notification(
             "state": "the replica is 150 min behind; job 103-0 has missed its scheduled runs",
         }
     ]  # fmt: skip
+
+
+async def test_catching_up_is_progress_until_it_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, now, codes = await cluster(), 0.0, list[str]()
+    catch_ups = CatchUps(store, FreshnessReader(store))
+    monkeypatch.setattr(clock, "now", lambda: now)
+    for percent in (1, 2, 2):
+        now += STALL_S
+        await store.publish(CATCH_UP_KEY, msgspec.msgpack.encode({"100-0": percent}))
+        codes += [each.code for each in await catch_ups.problems()]
+    assert codes == ["replica-catching-up", "replica-catching-up", "replica-stalled"]
+
+
+async def test_a_job_that_still_fails_after_its_targets_outage_is_news() -> None:
+    job, follows = jobs(await cluster())["100-0"], []
+    assert job.event is not None
+    state, _ = schedule.step(schedule.State(), schedule.Configured({job.id: job.event}), 0)
+    for excuse in [schedule.Excuse.TARGET_OFF] * 5 + [schedule.Excuse.TARGET_STARTING] * 5 + [None] * 9:
+        state, _ = schedule.step(state, schedule.Ended(job.id, error="no", excuse=excuse), 0)
+        assert state.jobs[job.id].is_catching_up == (excuse is schedule.Excuse.TARGET_STARTING)
+        if event := notice.failed(job, "VM 100", state.jobs[job.id], "n1", 0):
+            follows.append(event.follows)
+    assert follows == ["n2", ""]
+
+
+@pytest.mark.parametrize(
+    ("error", "starting", "shown"),
+    [
+        (NoQuorum("no quorum"), b"n2", "node 'n2' is still starting"),
+        (NoQuorum("no quorum"), b"", "no quorum"),
+        (KvorumError("no space"), b"n2", "no space"),
+    ],
+)
+async def test_only_the_refusals_of_a_starting_target_are_excused(
+    error: KvorumError, starting: bytes, shown: str
+) -> None:
+    store, remote = await cluster(), KvorumError(str(error)).with_cause(error.cause)
+    await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
+    await store.publish(outages.KEY, starting)
+    runner = Runner(store, Mock(run=AsyncMock(side_effect=remote)), Mock(), AsyncMock(), AsyncMock(), Mock())
+    with pytest.raises(KvorumError, match=shown):
+        await runner.run("100-0", lambda line: None)
+    assert ("catching_up" in runner.status("100-0")) == (shown != str(error))

@@ -11,20 +11,22 @@ import { failureText } from "./model";
 
 const FIRST_LISTED = 8;
 
-/** `vmid` limits the list to one guest. */
+/** `vmid` limits the list to one guest. The whole cluster's list is folded. */
 export function Failures({ vmid }: { vmid?: number }) {
   const { t, language } = useLanguage();
   const { data = [], dataUpdatedAt } = useFailures(vmid, useRights()("/", "Sys.Audit"));
   const [showsOlder, setShowsOlder] = useState(false);
   const entries = showsOlder ? data : data.slice(0, FIRST_LISTED);
   if (entries.length === 0) return null;
-  return (
-    <Panel title={t.outage.history}>
+  const list = (
+    <>
       <dl className="kv-facts">
         {entries.map((entry, index) => (
           <div key={data.length - index}>
             <dt>{moment(entry.time, language, new Date(dataUpdatedAt))}</dt>
-            <dd>{failureText(entry, t, vmid)}</dd>
+            <dd className={entry.cause?.code === "recovery-policy-failed" ? "kv-bad" : undefined}>
+              {failureText(entry, t, vmid)}
+            </dd>
           </div>
         ))}
       </dl>
@@ -33,6 +35,15 @@ export function Failures({ vmid }: { vmid?: number }) {
           {t.outage.older}
         </Button>
       )}
-    </Panel>
+    </>
+  );
+  if (vmid !== undefined) return <Panel title={t.outage.history}>{list}</Panel>;
+  return (
+    <section className="kv-panel" aria-label={t.outage.history}>
+      <details className="kv-known">
+        <summary>{t.outage.history}</summary>
+        {list}
+      </details>
+    </section>
   );
 }

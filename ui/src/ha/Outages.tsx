@@ -9,9 +9,9 @@ import { lackingPrivilege } from "../replication/copyModel";
 import { laterDialog } from "../shell/later";
 import { Act } from "../shell/parts";
 import type { Route } from "../shell/route";
-import { labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { isOffline, labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 import { awaitsConfirmation, isRecoveredByHa, readHa, vmidOf, waitReason, type HaStatus } from "./model";
-import { Rescued } from "./Rescued";
+import { hasFailed, Rescued } from "./Rescued";
 import { useElapsedSeconds, useHaIfUsed } from "./status";
 
 const ConfirmOffDialog = laterDialog(async () => (await import("./dialogs")).ConfirmOffDialog);
@@ -35,23 +35,35 @@ export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) 
   const rescued = rescues.flatMap((rescue) => {
     const isTold = rescue.node !== rescue.source && (isOverview || rescue.vmid === viewed);
     const guest = isTold ? cluster.guests.find(({ vmid }) => vmid === rescue.vmid) : undefined;
-    return guest && guest.state !== "starting" && guest.state !== "unknown" ? [{ ...rescue, guest }] : [];
+    if (!guest || guest.state === "starting" || guest.state === "unknown") return [];
+    // The overview's list of problems tells of a node's return.
+    const isOver = isOverview && !rescue.damaged && !isOffline(cluster, rescue.source);
+    return isOver && !hasFailed(guest) ? [] : [{ ...rescue, guest }];
   });
   // Without quorum, this node may be the one that is cut off. The quorum's banner explains that case.
   if (offline.length + starting.length + rescued.length === 0 || !cluster.quorate) return null;
   const ha = rows && readHa(rows, cluster.nodes);
   const affected = offline.filter(({ guests }) => guests.some(({ state }) => state !== "template"));
+  const isFailure = rescued.some(({ guest }) => hasFailed(guest));
   const title = () => {
     if (offline.length > 0) return t.outage.title(offline.map(({ name }) => name).join(", "), offline.length);
     if (rescued.length === 0) return t.outage.failover;
+    if (isFailure) return t.outage.failed;
     const sources = [...new Set(rescued.map(({ source }) => source))].join(", ");
-    return rescued.every(({ damaged }) => damaged) ? t.outage.diskFailed(sources) : t.outage.back(sources);
+    return rescued.every(({ damaged }) => damaged)
+      ? t.outage.diskFailed(sources)
+      : t.outage.rescuedFrom(sources);
   };
   const calm = offline.length > 0 ? "warning" : "info";
   // The view of a guest has the button itself, with more about its copies.
   const offered = rescues.filter(({ vmid }) => vmid !== viewed);
   return (
-    <Alert className="kv-outages" isInline variant={affected.length > 0 ? "danger" : calm} title={title()}>
+    <Alert
+      className="kv-outages"
+      isInline
+      variant={affected.length > 0 || isFailure ? "danger" : calm}
+      title={title()}
+    >
       {affected.length + starting.length + rescued.length > 0 && (
         <div className="kv-story">
           {affected.map((node) => (
@@ -63,7 +75,7 @@ export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) 
               {t.outage.starting(target)}
             </p>
           ))}
-          <Rescued rescued={rescued} />
+          <Rescued rescued={rescued} cluster={cluster} />
         </div>
       )}
     </Alert>

@@ -1,25 +1,35 @@
 /** The banner's last part: the guests that run again, what they have lost, and the button for what is left. */
 
-import { useState } from "react";
-import { Button } from "@patternfly/react-core";
 import type { Rescue } from "../api/ha";
 import { addJobLike } from "../api/replication";
 import { useRights } from "../api/rights";
 import type { Dictionary } from "../i18n/en";
 import { useLanguage, type Language } from "../i18n/text";
 import { atMost } from "../i18n/units";
+import { RemedyButton } from "../problems/RemedyButton";
 import { Failure, useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
-import { labelOf, type Guest } from "../tree/model";
+import { labelsOf, type Cluster, type Guest } from "../tree/model";
 
-const FIRST_COUNT = 5;
+type Told = Rescue & { guest: Guest };
 
-export function Rescued({ rescued }: { rescued: readonly (Rescue & { guest: Guest })[] }) {
+export const hasFailed = ({ resource, state }: Guest): boolean =>
+  resource.hastate === "error" && state !== "running";
+
+/** Guests with the same fate share a line. */
+export function Rescued({ rescued, cluster }: { rescued: readonly Told[]; cluster: Cluster }) {
   const { t, language } = useLanguage();
   const may = useRights();
   const { attempt, failure, working } = useAttempt();
-  const [showsAll, setShowsAll] = useState(false);
-  const shown = showsAll ? rescued : rescued.slice(0, FIRST_COUNT);
+  const failed = rescued.map(({ guest }) => guest).filter(hasFailed);
+  const byFate = new Map<string, [Told, ...Told[]]>();
+  for (const rescue of rescued.filter(({ guest }) => !hasFailed(guest))) {
+    const { guest, lost } = rescue;
+    const fate = [guest.node, guest.state === "running", !lost, replicaText(rescue, t)].join();
+    const others = byFate.get(fate);
+    if (others) others.push(rescue);
+    else byFate.set(fate, [rescue]);
+  }
   const spares = rescued.flatMap(({ vmid, spare }) =>
     spare && may(`/vms/${vmid}`, "VM.Replicate") ? [spare] : [],
   );
@@ -29,16 +39,22 @@ export function Rescued({ rescued }: { rescued: readonly (Rescue & { guest: Gues
   };
   return (
     <>
-      {shown.map((rescue) => (
-        <p key={rescue.vmid}>
-          <strong>{labelOf(rescue.guest)}</strong> {rescueText(rescue, rescue.guest, t, language)}
+      {failed.length > 0 && (
+        <div className="kv-inline">
+          <p className="kv-bad">
+            <strong>{labelsOf(failed)}</strong> {t.outage.rescued.failed(failed.length)}
+          </p>
+          <RemedyButton
+            remedy={{ kind: "tryAgain", vmids: failed.map(({ vmid }) => vmid) }}
+            cluster={cluster}
+          />
+        </div>
+      )}
+      {[...byFate].map(([fate, alike]) => (
+        <p key={fate}>
+          <strong>{labelsOf(alike.map(({ guest }) => guest))}</strong> {rescueText(alike, t, language)}
         </p>
       ))}
-      {shown.length < rescued.length && (
-        <Button variant="link" isInline onClick={() => setShowsAll(true)}>
-          {t.problems.showAll(rescued.length)}
-        </Button>
-      )}
       {spares.length > 0 && (
         <Act
           primary
@@ -52,16 +68,21 @@ export function Rescued({ rescued }: { rescued: readonly (Rescue & { guest: Gues
   );
 }
 
-/** Returns the sentences that follow a guest's name. A guest on shared storage loses nothing, and needs no replica. */
-function rescueText(rescue: Rescue, guest: Guest, t: Dictionary, language: Language): string {
+/** Returns the sentences that follow the guests' names, with the greatest loss among them. */
+function rescueText(alike: readonly [Told, ...Told[]], t: Dictionary, language: Language): string {
   const { rescued: words } = t.outage;
-  const { lost, replica, filling, percent, awaits } = rescue;
-  const place = (guest.state === "running" ? words.runs : words.moved)(guest.node);
-  const loss = lost ? words.lost(atMost(lost, language)) : words.lostNothing;
-  const left = () => {
-    if (replica) return words.replica(replica);
-    if (filling) return percent === undefined ? words.filling(filling) : words.catchingUp(filling, percent);
-    return awaits ? words.awaits(awaits) : words.noReplica;
-  };
-  return [place, loss, ...(lost === undefined ? [] : [left()])].join(" ");
+  const [{ guest }] = alike;
+  const lost = Math.max(...alike.map((each) => each.lost ?? 0));
+  const place = (guest.state === "running" ? words.runs : words.moved)(guest.node, alike.length);
+  const loss = lost ? words.lost(atMost(lost, language), alike.length) : words.lostNothing;
+  return `${place} ${loss} ${replicaText(alike[0], t)}`.trim();
+}
+
+/** The list of problems tells of a replica that waits for the failed node. Shared storage needs none. */
+function replicaText({ lost, replica, filling, percent, awaits }: Rescue, t: Dictionary): string {
+  const { rescued: words } = t.outage;
+  if (lost === undefined || awaits) return "";
+  if (replica) return words.replica(replica);
+  if (filling) return percent === undefined ? words.filling(filling) : words.catchingUp(filling, percent);
+  return words.noReplica;
 }

@@ -233,17 +233,27 @@ export function failureText(entry: PastFailure, t: Dictionary, vmid?: number): s
   const { kind, message, node = "", witness = "" } = entry;
   const { log } = t.outage;
   if (kind === "back") return log.back(node);
-  if (kind !== "lost" && kind !== "cut-off") return (entry.cause && stepText(entry.cause, t)) ?? message;
+  if (kind !== "lost" && kind !== "cut-off")
+    return (entry.cause && stepText(entry.cause, message, t)) ?? message;
   const loss = kind === "lost" ? log.lost(node) : log.cutOff(witness, node);
   const guests = vmid === undefined ? entry.guests : [vmid];
   const more = guests.length > MAX_NAMED ? [`… (+${guests.length - MAX_NAMED})`] : [];
-  const named = [...guests.slice(0, MAX_NAMED), ...more].join(", ");
+  const named = [...guests.slice(0, MAX_NAMED).map((id) => guestIn(message, id)), ...more].join(", ");
   return guests.length === 0 ? loss : `${loss} ${log.ran(named, guests.length)}`;
 }
 
+/** Returns "VM 100" or "CT 100". The guest may be gone by now, so only the recorded text knows its type. */
+const guestIn = (message: string, vmid: number): string =>
+  `${new RegExp(`\\b(ct:|CT )${vmid}\\b`).test(message) ? "CT" : "VM"} ${vmid}`;
+
 /** Returns the sentence for one of HA's common steps, or undefined for any other code. */
-export function stepText({ code, values }: Cause, { outage: { log } }: Dictionary): string | undefined {
-  const [vmid = "", node = "", from = "", to = ""] = ["vmid", "node", "from", "to"].map((name) =>
+export function stepText(
+  { code, values }: Cause,
+  message: string,
+  { outage: { log } }: Dictionary,
+): string | undefined {
+  const guest = guestIn(message, Number(values.vmid));
+  const [nodes = "", node = "", from = "", to = ""] = ["nodes", "node", "from", "to"].map((name) =>
     String(values[name] ?? ""),
   );
   const lost = values.lost ? duration(Number(values.lost)) : undefined;
@@ -253,18 +263,24 @@ export function stepText({ code, values }: Cause, { outage: { log } }: Dictionar
     case "fence-ack":
       return log.fenced(node);
     case "recovery-target":
-      return log.recovered(vmid, from, to);
+      return log.recovered(guest, from, to);
+    case "start-failed-relocate":
+      return log.startFailed(guest, node);
+    case "start-all-nodes-tried":
+      return log.triesAgain(guest);
+    case "recovery-policy-failed":
+      return log.gaveUp(guest, [...new Set(splitList(nodes))].join(", "));
     case "disk-damaged":
-      return log.damaged(vmid, node);
+      return log.damaged(guest, node);
     case "disk-failed":
-      return log.diskFailed(vmid, node);
+      return log.diskFailed(guest, node);
     case "last-resort":
-      return log.lastResort(vmid, node);
+      return log.lastResort(guest, node);
     case "replica-used":
-      return lost ? log.replica(vmid, node, lost, from) : log.lossless(vmid, node, from);
+      return lost ? log.replica(guest, node, lost, from) : log.lossless(guest, node, from);
     case "switched-to-replica":
     case "switched-to-copy": {
-      const switched = log.switched(vmid, node, code === "switched-to-replica");
+      const switched = log.switched(guest, node, code === "switched-to-replica");
       return lost ? `${switched} ${log.lacks(lost, from)}` : switched;
     }
     default:

@@ -46,7 +46,7 @@ export const deHa: Shape<typeof enHa> = {
     isOffText: (node) =>
       `HA startet seine VMs dann auf anderen Knoten. Läuft ${node} noch, laufen sie zweimal und beschädigen ihre Festplatten. Schalten Sie ihn deshalb zuerst aus.`,
     waits: {
-      error: "Sie: Ursache beheben, „deaktiviert“ anfordern, danach „gestartet“",
+      error: "Sie: Beheben Sie die Ursache",
       quorum: "Quorum",
       armed: "die Aktivierung von HA",
       master: "einen Knoten, der HA koordiniert",

@@ -31,9 +31,9 @@ export const deProblems: Shape<typeof enProblems> = {
     disableAsk: (storage) => `Storage ${storage} deaktivieren?`,
     disableText:
       "Kein Knoten verwendet den Storage mehr, und Gäste mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
-    haOff: "Aktivieren Sie HA unter Schutz → HA.",
-    disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
-    arm: "Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
+    tryAgain: "Erneut versuchen",
+    details: "Einzelheiten",
+    advice: (count) => (count === 1 ? "1 Hinweis" : `${count} Hinweise`),
     armHa: "HA wieder aktivieren",
     failOver: (node, loss) =>
       `Auf ${node} neu starten, ${loss ? `bis zu ${loss} verlieren` : "Gespeichertes bleibt"}`,
@@ -41,12 +41,6 @@ export const deProblems: Shape<typeof enProblems> = {
     failOverWithout: (disks) => `Festplatten ohne Replikation bleiben zurück: ${disks}.`,
     failOverText:
       "Der Gast wird sofort ausgeschaltet und startet aus dem Replikat. Alte Festplatten mit neueren Daten bleiben erhalten.",
-    haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,
-    haErrorRemedy:
-      "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",
-    replicate: "Prüfen Sie die Replikationsjobs der VM, oder fügen Sie einen hinzu.",
-    awaitReplica: "Das endet, sobald das Replikat aufgeholt hat. Den Stand zeigt der Tab „Replikation“.",
-    makeRoom: "Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
   },
   problemTexts: {
     "read-only":
@@ -123,8 +117,7 @@ export const deProblems: Shape<typeof enProblems> = {
       "Der Bond {bond} auf Knoten {node} hat keine Verbindung an {ports}.|Prüfen Sie Karte, Kabel und Switch von {ports}.",
     "disk-pool-degraded":
       "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
-    "node-offline":
-      "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk. Kommt er nicht wieder, entfernen Sie ihn unter Einstellungen → Cluster.",
+    "node-offline": "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk.",
     "node-silent":
       "Knoten {node} ist online, meldet aber seine Probleme nicht.|Ist er gerade gestartet, warten Sie kurz. Sonst prüfen Sie dort „systemctl status pvedaemon pve-cluster“.",
     "node-too-old":
@@ -230,8 +223,18 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Update des Clusters ist pausiert.|Setzen Sie es fort, oder brechen Sie es ab.",
     "cluster-update-unreadable":
       "Die Datei /etc/pve/cluster-update.json ist beschädigt oder stammt von einer neueren Version.|Verwenden Sie einen Knoten mit der neuesten Version von Kvorum, oder löschen Sie die Datei.",
+    "node-returning": "Knoten {node} ist zurück und holt auf.|Das erledigt sich von selbst.",
+    "replica-catching-up":
+      "Das Replikat von {guest} auf {target} holt auf, {percent} %.|Das erledigt sich von selbst.",
+    "replica-stalled":
+      "Das Replikat von {guest} auf {target} hängt bei {percent} %.|Lesen Sie das Log des Jobs, und prüfen Sie Storage und Netzwerk von {target}.",
+    "ha-off": "HA läuft nicht auf {nodes} und kann dort keine Gäste starten.|Aktivieren Sie HA dort.",
+    "ha-disarmed":
+      "HA ist deaktiviert. Fällt ein Knoten aus, werden seine Gäste nicht neu gestartet.|Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
+    "ha-error/start":
+      "{guest} konnte nicht starten: {reason}.|Beheben Sie die Ursache, und versuchen Sie es erneut.",
     "ha-error":
-      "HA hat {guest} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „disabled“ an, und danach „started“.",
+      "HA hat {guest} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „deaktiviert“ an, und danach „gestartet“.",
     "ha-waiting": "{guest} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
     "ha-unprotected": "Fällt Knoten {node} aus, kann HA {guest} auf keinem anderen Knoten starten.|{reason}",
     "ha-replica-age":
@@ -418,14 +421,16 @@ export const deProblems: Shape<typeof enProblems> = {
     starting: (node) => `startet auf ${node}`,
     fromReplica: (node) => `Aus dem Replikat auf ${node} starten`,
     failover: "HA stellt Gäste wieder her.",
-    back: (nodes) => `Der Ausfall auf ${nodes} ist vorbei.`,
+    back: (node) => `Knoten ${node} ist zurück und holt auf.`,
+    rescuedFrom: (nodes) => `Von ${nodes} übernommen`,
+    failed: "Ein Failover ist gescheitert.",
     diskFailed: (nodes) => `Auf ${nodes} ist eine Festplatte ausgefallen.`,
     rescued: {
-      runs: (node) => `läuft wieder, jetzt auf ${node}.`,
-      moved: (node) => `liegt jetzt auf ${node}.`,
+      failed: (count) => (count === 1 ? "konnte nicht starten." : "konnten nicht starten."),
+      runs: (node, count) => `${count === 1 ? "läuft" : "laufen"} wieder, jetzt auf ${node}.`,
+      moved: (node, count) => `${count === 1 ? "liegt" : "liegen"} jetzt auf ${node}.`,
       lost: (time) => `Datenverlust: höchstens ${time}.`,
       lostNothing: "Nichts Geschriebenes ging verloren.",
-      awaits: (node) => `Ein Replikat gibt es erst wieder, wenn ${node} zurück ist.`,
       replica: (node) => `Ein Replikat liegt auf ${node}.`,
       filling: (node) => `Das Replikat auf ${node} wird angelegt.`,
       catchingUp: (node, percent) => `Das Replikat auf ${node} holt auf, ${percent} %.`,
@@ -438,23 +443,27 @@ export const deProblems: Shape<typeof enProblems> = {
     log: {
       lost: (node) => `Knoten ${node} ist ausgefallen.`,
       cutOff: (witness, node) => `Knoten ${witness} hatte kein Quorum und keine Verbindung zu ${node}.`,
-      ran: (vmids, count) => (count === 1 ? `Dort lief VM ${vmids}.` : `Dort liefen die VMs ${vmids}.`),
+      ran: (guests, count) => `Dort ${count === 1 ? "lief" : "liefen"} ${guests}.`,
+      startFailed: (guest, node) => `Ein Start von ${guest} auf ${node} ist gescheitert.`,
+      triesAgain: (guest) =>
+        `Kein anderer Knoten kann ${guest} übernehmen. HA versucht es auf demselben erneut.`,
+      gaveUp: (guest, nodes) => `${guest} konnte auf ${nodes} nicht starten. HA hat aufgegeben.`,
       back: (node) => `Knoten ${node} ist wieder online.`,
       fenced: (node) =>
-        `HA hat sichergestellt, dass auf ${node} kein Gast mehr läuft (Fencing). Seine VMs durften anderswo starten.`,
-      recovered: (vmid, from, to) => `HA hat VM ${vmid} von ${from} nach ${to} übernommen.`,
-      switched: (vmid, node, isReplica) =>
-        `VM ${vmid} wurde von Hand auf ${isReplica ? "ihr Replikat" : "eine Kopie ihrer Festplatten"} auf ${node} umgestellt.`,
-      lacks: (lost, former) => `Es fehlen bis zu ${lost} ihrer Schreibzugriffe auf ${former}.`,
-      replica: (vmid, node, lost, former) =>
-        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall auf ${former} sind verloren.`,
-      lossless: (vmid, node, former) =>
-        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Aus der Zeit vor dem Ausfall auf ${former} ist nichts verloren.`,
-      damaged: (vmid, node) =>
-        `VM ${vmid} kann auf ${node} nicht starten, weil eine Festplatte fehlt oder beschädigt ist.`,
-      diskFailed: (vmid, node) => `Eine Festplatte von Gast ${vmid} ist auf ${node} ausgefallen.`,
-      lastResort: (vmid, node) =>
-        `VM ${vmid} wechselt auf ${node}, obwohl der Knoten in Wartung ist: Kein anderer kann sie ausführen.`,
+        `HA hat sichergestellt, dass auf ${node} kein Gast mehr läuft (Fencing). Seine Gäste durften anderswo starten.`,
+      recovered: (guest, from, to) => `HA hat ${guest} von ${from} nach ${to} übernommen.`,
+      switched: (guest, node, isReplica) =>
+        `${guest} wurde von Hand auf ${isReplica ? "das Replikat" : "eine Kopie der Festplatten"} auf ${node} umgestellt.`,
+      lacks: (lost, former) => `Es fehlen bis zu ${lost} der Schreibzugriffe auf ${former}.`,
+      replica: (guest, node, lost, former) =>
+        `${guest} wurde auf das Replikat auf ${node} umgestellt. Die letzten ${lost} vor dem Ausfall auf ${former} sind verloren.`,
+      lossless: (guest, node, former) =>
+        `${guest} wurde auf das Replikat auf ${node} umgestellt. Aus der Zeit vor dem Ausfall auf ${former} ist nichts verloren.`,
+      damaged: (guest, node) =>
+        `${guest} kann auf ${node} nicht starten, weil eine Festplatte fehlt oder beschädigt ist.`,
+      diskFailed: (guest, node) => `Eine Festplatte von ${guest} ist auf ${node} ausgefallen.`,
+      lastResort: (guest, node) =>
+        `${guest} wechselt auf ${node}, obwohl der Knoten in Wartung ist: Kein anderer kommt infrage.`,
     },
   },
 };

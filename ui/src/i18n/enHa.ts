@@ -41,7 +41,7 @@ export const enHa = {
     isOffText: (node: string) =>
       `HA then starts its VMs on other nodes. If ${node} is running, they run twice and damage their disks. So switch it off first.`,
     waits: {
-      error: "you: find the cause, request “disabled”, then “started”",
+      error: "you to mend the cause",
       quorum: "quorum",
       armed: "HA to be armed again",
       master: "a node that coordinates HA",

@@ -29,9 +29,9 @@ export const enProblems = {
     disableAsk: (storage: string) => `Disable storage ${storage}?`,
     disableText:
       "No node uses the storage any more, and guests with disks there can't start. Its data stays. You can enable it again under Storage.",
-    haOff: "Enable HA under Protection → HA.",
-    disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
-    arm: "Arm HA when your work is done.",
+    tryAgain: "Try again",
+    details: "Details",
+    advice: (count: number) => (count === 1 ? "1 notice" : `${count} notices`),
     armHa: "Arm HA",
     failOver: (node: string, loss: string | undefined) =>
       `Restart on ${node}, ${loss ? `lose up to ${loss}` : "lose no saved data"}`,
@@ -39,11 +39,6 @@ export const enProblems = {
     failOverWithout: (disks: string) => `Disks without replication stay behind: ${disks}.`,
     failOverText:
       "The guest is switched off at once, and boots from the replica. Old disks with newer data are kept.",
-    haError: (name: string) => `HA gave up on ${name} after an error.`,
-    haErrorRemedy: "Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
-    replicate: "Check the VM's replication jobs, or add one.",
-    awaitReplica: "This ends when the replica has caught up. The Replication tab shows its state.",
-    makeRoom: "Free memory on another node, or relax the VM's rules.",
   },
   /**
    * Maps a problem's code to "MESSAGE|REMEDY", with {name} for each of its values.
@@ -57,8 +52,7 @@ export const enProblems = {
       "|Without a bridge, a VM reaches the network but can't be reached, and a container has no network. If a wired network allows further MAC addresses, create a bridge under Network.",
     "firewall-unconfirmed": "|Check the rules, then turn the firewall on or off.",
     "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
-    "node-offline":
-      "|Start {node}, or check its network. If it is lost for good, remove it from the cluster.",
+    "node-offline": "|Start {node}, or check its network.",
     "certificate-renewal-failed": "|Remove the cause, then click Renew now.",
     "certificate-damaged": "|Order a new one, or install your own.",
     "certificate-expires": "|Install a new one, or let the node get its certificates by ACME.",
@@ -137,6 +131,11 @@ export const enProblems = {
       "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need on the Replication tab of each guest.",
     "replica-unannounced":
       "HA can't use the replica of {guest}, because node {target} has more replicas than it can announce.|",
+    "replica-catching-up": "The replica of {guest} on {target} is catching up, {percent} %.|",
+    "replica-stalled": "The replica of {guest} on {target} has stopped catching up at {percent} %.|",
+    "ha-off": "|Enable HA there.",
+    "ha-disarmed": "|Arm HA when your work is done.",
+    "ha-error/start": "{guest} could not start: {reason}.|Mend the cause, and try again.",
     "ha-error":
       "HA has given up on {guest} after an error: {reason}.|Mend the cause. Then request “disabled” from HA, and after that “started”.",
     "ha-waiting": "{guest} is unavailable, because HA can't recover it from node {node}.|",
@@ -170,18 +169,20 @@ export const enProblems = {
     starting: (node: string) => `starting on ${node}`,
     fromReplica: (node: string) => `Start from the replica on ${node}`,
     failover: "HA is recovering guests.",
-    back: (nodes: string) => `The failure on ${nodes} is over.`,
+    back: (node: string) => `Node ${node} is back and catching up.`,
+    rescuedFrom: (nodes: string) => `Rescued from ${nodes}`,
+    failed: "A rescue has failed.",
     diskFailed: (nodes: string) => `A disk on ${nodes} has failed.`,
     rescued: {
-      runs: (node: string) => `runs on ${node} again.`,
-      moved: (node: string) => `is on ${node} now.`,
-      lost: (time: string) => `It lost up to ${time}.`,
-      lostNothing: "It lost nothing that it had written.",
-      awaits: (node: string) => `It has no replica until ${node} is back.`,
-      replica: (node: string) => `It has a replica on ${node}.`,
-      filling: (node: string) => `Its replica on ${node} is being made.`,
-      catchingUp: (node: string, percent: number) => `Its replica on ${node} is catching up, ${percent} %.`,
-      noReplica: "It has no replica.",
+      failed: (count: number): string => (count === 1 ? "could not start." : "all failed to start."),
+      runs: (node: string, count: number) => `${count === 1 ? "runs" : "run"} on ${node} again.`,
+      moved: (node: string, count: number) => `${count === 1 ? "is" : "are"} on ${node} now.`,
+      lost: (time: string, count: number) => `${count === 1 ? "It" : "They"} lost up to ${time}.`,
+      lostNothing: "No saved data is lost.",
+      replica: (node: string) => `A replica is on ${node}.`,
+      filling: (node: string) => `The replica on ${node} is being made.`,
+      catchingUp: (node: string, percent: number) => `The replica on ${node} is catching up, ${percent} %.`,
+      noReplica: "There is no replica.",
       replicate: (nodes: string, count: number) =>
         count === 1 ? `Replicate to ${nodes}` : `Replicate these ${count} guests to ${nodes}`,
     },
@@ -191,24 +192,26 @@ export const enProblems = {
       lost: (node: string) => `Node ${node} was lost.`,
       cutOff: (witness: string, node: string) =>
         `Node ${witness} had no quorum, and no contact with ${node}.`,
-      ran: (vmids: string, count: number) =>
-        `${count === 1 ? `VM ${vmids} was` : `VMs ${vmids} were`} running there.`,
+      ran: (guests: string, count: number) => `${guests} ${count === 1 ? "was" : "were"} running there.`,
+      startFailed: (guest: string, node: string) => `A start of ${guest} failed on ${node}.`,
+      triesAgain: (guest: string) => `No other node can take ${guest}, so HA tries the same one again.`,
+      gaveUp: (guest: string, nodes: string) => `${guest} could not start on ${nodes}. HA has given up.`,
       back: (node: string) => `Node ${node} is back.`,
       fenced: (node: string) =>
-        `HA made sure that node ${node} runs no guest any more (fencing), so its VMs could start elsewhere.`,
-      recovered: (vmid: string, from: string, to: string) => `HA took VM ${vmid} from ${from} to ${to}.`,
-      switched: (vmid: string, node: string, isReplica: boolean) =>
-        `VM ${vmid} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,
+        `HA made sure that node ${node} runs no guest any more (fencing), so its guests could start elsewhere.`,
+      recovered: (guest: string, from: string, to: string) => `HA took ${guest} from ${from} to ${to}.`,
+      switched: (guest: string, node: string, isReplica: boolean) =>
+        `${guest} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,
       lacks: (lost: string, former: string) => `It lacks up to ${lost} of its writes on ${former}.`,
-      replica: (vmid: string, node: string, lost: string, former: string) =>
-        `VM ${vmid} started from its replica on ${node}. The last ${lost} before the failure on ${former} are lost.`,
-      lossless: (vmid: string, node: string, former: string) =>
-        `VM ${vmid} started from its replica on ${node}. No write from before the failure on ${former} is lost.`,
-      damaged: (vmid: string, node: string) =>
-        `VM ${vmid} can't start on ${node}, because a disk is missing or damaged.`,
-      diskFailed: (vmid: string, node: string) => `A disk of guest ${vmid} has failed on ${node}.`,
-      lastResort: (vmid: string, node: string) =>
-        `VM ${vmid} goes to ${node} although that node is in maintenance: no other node can run it.`,
+      replica: (guest: string, node: string, lost: string, former: string) =>
+        `${guest} was switched to its replica on ${node}. The last ${lost} before the failure on ${former} are lost.`,
+      lossless: (guest: string, node: string, former: string) =>
+        `${guest} was switched to its replica on ${node}. No write from before the failure on ${former} is lost.`,
+      damaged: (guest: string, node: string) =>
+        `${guest} can't start on ${node}, because a disk is missing or damaged.`,
+      diskFailed: (guest: string, node: string) => `A disk of ${guest} has failed on ${node}.`,
+      lastResort: (guest: string, node: string) =>
+        `${guest} goes to ${node} although that node is in maintenance: no other node can run it.`,
     },
   },
 };

@@ -18,5 +18,5 @@ export function readable(
   const task = readUpid(String(upid));
   if (task && cause.code === "task-started") return logs.started(taskTitle(task, t));
   if (task && cause.code === "task-ended") return logs.ended(taskTitle(task, t), String(status));
-  return stepText(cause, t) ?? msg;
+  return stepText(cause, msg, t) ?? msg;
 }

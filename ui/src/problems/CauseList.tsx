@@ -1,4 +1,4 @@
-/** Shows a row for each cause, with its remedy and "I know". Acknowledged causes are folded away. */
+/** Shows a row for each cause, with its remedy and "I know". Advice and acknowledged causes are folded away. */
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";
@@ -27,7 +27,9 @@ const MAX_NAMED = 6;
 export function CauseList({ causes, cluster }: { causes: readonly Cause[]; cluster: Cluster }) {
   const t = useText();
   const [showsAll, setShowsAll] = useState(false);
-  const open = causes.filter(({ acknowledged }) => !acknowledged);
+  const isAdvice = ({ severity, isProgress }: Cause) => severity === "notice" && !isProgress;
+  const open = causes.filter((cause) => !cause.acknowledged && !isAdvice(cause));
+  const advice = causes.filter((cause) => !cause.acknowledged && isAdvice(cause));
   const known = causes.filter(({ acknowledged }) => acknowledged);
   const shown = showsAll ? open : open.slice(0, FIRST_COUNT);
   const list = (rows: readonly Cause[]) => (
@@ -45,6 +47,12 @@ export function CauseList({ causes, cluster }: { causes: readonly Cause[]; clust
           {t.problems.showAll(open.length)}
         </Button>
       )}
+      {advice.length > 0 && (
+        <details className="kv-known">
+          <summary>{t.problems.advice(advice.length)}</summary>
+          {list(advice)}
+        </details>
+      )}
       {known.length > 0 && (
         <details className="kv-known">
           <summary>{t.problems.known(known.length)}</summary>
@@ -57,19 +65,22 @@ export function CauseList({ causes, cluster }: { causes: readonly Cause[]; clust
 
 function Row({ cause, cluster }: { cause: Cause; cluster: Cluster }) {
   const { t, language } = useLanguage();
-  const mayAcknowledge = useRights()("/", "Sys.Modify") && cluster.quorate && cause.isWhole;
+  const mayAcknowledge =
+    useRights()("/", "Sys.Modify") && cluster.quorate && cause.isWhole && !cause.isProgress;
   const { attempt, failure, working } = useAttempt();
   const [isOpen, setOpen] = useState(false);
   const { id, entries, consequences, severity, risksData, acknowledged } = cause;
   const waiting = consequences.filter(({ awaits }) => awaits);
-  const all = [...entries, ...consequences.filter(({ awaits }) => !awaits)];
-  const [first, ...rest] = all;
+  const all = [...entries, ...consequences];
+  // A view that has only consequences names their cause.
+  const first = entries[0] ?? (waiting.length > 0 || cause.isProgress ? undefined : consequences[0]);
   const subject = first && subjectOf(first, cluster);
   const others = listed(entries.slice(1), cluster, subject);
-  const followers = new Map(rest.filter(({ code }) => code !== first?.code).map((each) => [each.code, each]));
-  const hasMore = all.length > 1 + followers.size;
+  const hasMore = all.length > (first ? 1 : 0);
   const namesNodes =
-    cluster.nodes.length > 1 && (first?.object.type === "storage" || first?.object.type === "cluster");
+    cluster.nodes.length > 1 &&
+    !first?.values.nodes &&
+    (first?.object.type === "storage" || first?.object.type === "cluster");
   return (
     <li>
       <span data-severity={severity}>
@@ -83,9 +94,7 @@ function Row({ cause, cluster }: { cause: Cause; cluster: Cluster }) {
           </p>
         )}
         {waiting[0]?.awaits && <p>{t.problems.noReplica(listed(waiting, cluster), waiting[0].awaits)}</p>}
-        {[...followers.values()].map(({ code, message }) => (
-          <p key={code}>{message}</p>
-        ))}
+        {!first && cause.isProgress && <p>{t.outage.back(id.slice(id.indexOf(":") + 1))}</p>}
         {first && (
           <p className="kv-quiet">
             {risksData && !waiting.length && <strong>{t.problems.risksData}. </strong>}
@@ -100,14 +109,14 @@ function Row({ cause, cluster }: { cause: Cause; cluster: Cluster }) {
         )}
         {hasMore && (
           <details onToggle={(event) => setOpen(event.currentTarget.open)}>
-            <summary>{t.problems.entries(all.length)}</summary>
+            <summary>{consequences.length > 0 ? t.problems.details : t.problems.entries(all.length)}</summary>
             {isOpen && (
               <ul className="kv-problems">
                 {all.map((problem) => (
                   <li key={`${problem.message} ${problem.nodes.join()}`}>
                     <p>{problem.message}</p>
                     <span className="kv-inline">
-                      <Ways problem={problem} cluster={cluster} />
+                      {!problem.consequence && <Ways problem={problem} cluster={cluster} />}
                     </span>
                   </li>
                 ))}

@@ -1,7 +1,6 @@
 /** The list of problems: on the overview, as a count in the masthead, and in the view of one object. */
 
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
-import { useRescues } from "../api/ha";
 import { checkProblems, type Problem } from "../api/problems";
 import { useRights } from "../api/rights";
 import { useSilent } from "../api/stream";
@@ -23,7 +22,7 @@ export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
   const count = urgent(causes).length;
   const worst = cluster.quorate ? worstOf(urgent(causes)) : "error";
   const isCalm = isKnown && !silent && worst === undefined;
-  const isWell = isCalm && causes.every(({ severity }) => severity === "notice");
+  const isWell = isCalm && causes.every(({ severity, isProgress }) => severity === "notice" && !isProgress);
   const verdict = () => {
     if (!cluster.quorate) return t.problems.readOnly;
     if (count > 0) return t.problems.count(count);
@@ -55,13 +54,9 @@ export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
 /** The problems of one node, storage or guest. Renders nothing if there are none. */
 export function ProblemsOf({ object, cluster }: { object: Problem["object"]; cluster: Cluster }) {
   const t = useText();
-  const guest = object.type === "guest" && cluster.guests.find(({ vmid }) => String(vmid) === object.id);
-  const rescues = useRescues(Boolean(guest) && cluster.nodes.length > 1);
-  // The banner says what a rescued guest lacks until its old node is back.
-  const isTold = guest && (guest.state === "starting" || rescues.some(({ vmid }) => vmid === guest.vmid));
   const causes = narrowed(
     useProblems(cluster).causes,
-    (each) => each.object.type === object.type && each.object.id === object.id && !(isTold && each.awaits),
+    (each) => each.object.type === object.type && each.object.id === object.id,
   );
   return causes.length === 0 ? null : (
     <Panel title={t.problems.title}>

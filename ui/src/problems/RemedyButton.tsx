@@ -117,6 +117,14 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         run: async () => follow(await recoverFrom(vmid, { node, copy: job }, false)),
       };
     }
+    case "tryAgain":
+      return {
+        name: t.problems.tryAgain,
+        right: [`/vms/${remedy.vmids[0] ?? ""}`, privilegeFor("start")],
+        run: () => {
+          for (const guest of cluster.guests) if (remedy.vmids.includes(guest.vmid)) begin(guest, "start");
+        },
+      };
     case "guest": {
       const guest = cluster.guests.find(({ vmid }) => vmid === remedy.vmid);
       const privilege = privilegeFor(remedy.action);

@@ -12,6 +12,8 @@ export interface Cause {
   consequences: Problem[];
   severity: Severity;
   risksData: boolean;
+  /** Whether the cause ends by itself. */
+  isProgress: boolean;
   acknowledged: Problem["acknowledged"];
   /** Whether the row shows all that an acknowledgement would cover. */
   isWhole: boolean;
@@ -33,15 +35,17 @@ export function causesOf(problems: readonly Problem[]): Cause[] {
 
 function causeOf(id: string, members: readonly Problem[]): Cause {
   const entries = members.filter(({ consequence }) => !consequence);
+  const isProgress = id.startsWith("node-returning:");
   return {
     id,
+    isProgress,
     entries,
     consequences: members.filter(({ consequence }) => consequence),
     // A consequence alone asks for no repair, so it is never an error.
-    severity: worstOf(entries) ?? "warning",
-    risksData: members.some(({ risks_data }) => risks_data),
+    severity: worstOf(entries) ?? (isProgress ? "notice" : "warning"),
+    risksData: !isProgress && members.some(({ risks_data }) => risks_data),
     acknowledged: members[0]?.acknowledged,
-    isWhole: entries.length > 0 && !entries.some(({ isDerived }) => isDerived),
+    isWhole: entries.length > 0,
   };
 }
 

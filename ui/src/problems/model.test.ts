@@ -1,10 +1,8 @@
 import { expect, test } from "vitest";
 import manual from "../../../docs/troubleshooting.md?raw";
 import type { Problem } from "../api/problems";
-import type { HaStatus } from "../ha/model";
-import { en } from "../i18n/en";
 import { readCluster } from "../tree/model";
-import { allProblems, placeOf, remedyOf, viewsFor } from "./model";
+import { placeOf, remedyOf, viewsFor } from "./model";
 
 /** The codes without a button or a link of their own. The user may not see the cause, or the list is the view. */
 const WITHOUT = [
@@ -49,13 +47,4 @@ test("a missing bridge has a button only if the button creates that bridge", () 
     remedyOf(problem("guest-bridge-missing", "guest", "100", { bridge }), cluster);
   expect(remedy("vmbr0")).toEqual({ kind: "bridge", node: "n1" });
   expect(remedy("vmbr7")).toBeUndefined();
-});
-
-test("a replica that is behind is no lack of memory", () => {
-  const ha = { managed: [{ sid: "vm:100", shortage: "too-old" }] } as unknown as HaStatus;
-  const found = allProblems([], ha, cluster, en);
-  expect(found.map(({ remedy }) => remedy)).toEqual([en.problems.awaitReplica]);
-  expect(found.map((each) => placeOf(each, cluster))).toEqual([
-    { view: "guest", vmid: 100, tab: "replication" },
-  ]);
 });

@@ -1,33 +1,22 @@
-/** Builds the list "what needs me": the server's problems, those of HA, and their remedies. Pure. */
+/** Translates the server's problems, and finds their remedies and views. Pure. */
 
-import type { Problem as Row, Severity } from "../api/problems";
+import type { Problem, Severity } from "../api/problems";
 import type { GuestAction } from "../guest/choices";
-import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus } from "../ha/model";
+import { splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import { fill } from "../i18n/fill";
 import { forPage } from "../i18n/serverText";
 import type { Route, Tab } from "../shell/route";
-import { isNamed, isOffline, isVm, labelOf, type Cluster, type Guest } from "../tree/model";
+import { isNamed, isOffline, isVm, type Cluster, type Guest } from "../tree/model";
 
-/** An entry of the list. One that `isDerived` by the page is unknown to the server, and can't be acknowledged. */
-export type Problem = Row & { isDerived?: boolean };
+export type { Problem };
 
 export const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
-/** The server's entries about a guest that replace those from HA's status. Kvorum 0.2 reports none. */
-const HA_CODES = new Set(["ha-error", "ha-waiting", "ha-unprotected", "ha-no-room"]);
 
-/** Returns all problems in the user's language, the most urgent one first. */
-export function allProblems(
-  rows: readonly Problem[],
-  ha: HaStatus | undefined,
-  cluster: Cluster,
-  t: Dictionary,
-): Problem[] {
-  const reported = new Set(rows.filter(({ code }) => HA_CODES.has(code)).map(({ object }) => object.id));
-  const derived = (ha ? haProblems(ha, cluster, t) : []).filter(({ object }) => !reported.has(object.id));
+/** Returns the problems in the user's language. */
+export function allProblems(rows: readonly Problem[], cluster: Cluster, t: Dictionary): Problem[] {
   const guests = new Map(rows.length > 0 ? cluster.guests.map((guest) => [guest.vmid, guest]) : []);
-  const problems = [...rows.map((row) => worded(translated(row, guests, t))), ...derived];
-  return problems.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
+  return rows.map((row) => worded(translated(row, guests, t)));
 }
 
 const worded = (row: Problem): Problem => ({
@@ -56,61 +45,12 @@ function nameOf(vmid: number, guest: Guest | undefined): string {
   return guest && isNamed(guest) ? `${id} (${guest.name})` : id;
 }
 
-/** Returns the problems in HA's status. */
-function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
-  const problems: Problem[] = [];
-  const add = (
-    code: string,
-    severity: Severity,
-    vmid: number | undefined,
-    message: string,
-    remedy: string,
-    values: Problem["values"] = {},
-  ) => {
-    const object =
-      vmid === undefined
-        ? ({ type: "cluster", id: "" } as const)
-        : ({ type: "guest", id: String(vmid) } as const);
-    const group = `${code}/${object.id}`;
-    problems.push({ code, severity, object, message, remedy, nodes: [], values, group, isDerived: true });
-  };
-  const missing = ha.quorate ? missingDaemons(ha, t) : undefined;
-  if (missing !== undefined)
-    add("ha-off", ha.master?.alive ? "warning" : "error", undefined, missing, t.problems.haOff, {
-      nodes: nodesToEnable(ha).join(),
-    });
-  if (ha.disarmed) add("ha-disarmed", "warning", undefined, t.problems.disarmed, t.problems.arm);
-  const guests = new Map(cluster.guests.map((guest) => [guest.vmid, guest]));
-  const hasFailure = cluster.nodes.some(({ state }) => state === "offline");
-  for (const managed of ha.managed) {
-    const guest = guests.get(vmidOf(managed.sid));
-    if (guest === undefined) continue;
-    // The banner tells of a failure and of what it has left, so a forecast would only repeat it.
-    const risk = hasFailure || managed.failover ? undefined : riskOf(managed, t);
-    const lacksReplica = managed.shortage === "replica";
-    if (managed.state === "error")
-      add("ha-error", "error", guest.vmid, t.problems.haError(labelOf(guest)), t.problems.haErrorRemedy);
-    else if (risk !== undefined && lacksReplica)
-      add("ha-no-replica", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.replicate);
-    else if (risk !== undefined && managed.shortage === "too-old")
-      add("ha-replica-behind", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.awaitReplica);
-    else if (risk !== undefined && managed.shortage !== "alone")
-      add(
-        "ha-no-room",
-        "warning",
-        guest.vmid,
-        `${labelOf(guest)}: ${risk}`,
-        managed.lack ?? t.problems.makeRoom,
-      );
-  }
-  return problems;
-}
-
 /** What a problem's button does. */
 export type Remedy =
   | { kind: "bridge"; node: string }
   | { kind: "enableHa"; nodes: string[] }
   | { kind: "armHa" }
+  | { kind: "tryAgain"; vmids: number[] }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
   | { kind: "failOver"; vmid: number; node: string; job: string; seconds: number; excluded: string }
@@ -121,7 +61,6 @@ const PROTECTION_CODES = new Set([
   "backup-failed",
   "backup-overdue",
   "backup-missing",
-  "ha-no-replica",
   "ha-old-replica",
   "ha-unprotected",
 ]);
@@ -148,6 +87,7 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
     const excluded = String(values.excluded ?? "");
     return { kind: "failOver", vmid: guest.vmid, node, job, seconds: Number(values.seconds), excluded };
   }
+  if (code === "ha-error" && values.cause === "start") return { kind: "tryAgain", vmids: [guest.vmid] };
   if (code === "guest-io-error") return { kind: "guest", vmid: guest.vmid, action: "resume" };
   if (code === "guest-crashed") return { kind: "guest", vmid: guest.vmid, action: "start" };
   if (code === "guest-without-kvm" || code === "container-volume-errors")
@@ -191,7 +131,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   ],
   [/-package-missing$/, { node: "shell" }],
   [/^backup-/, { guest: "backup", datacenter: "backups" }],
-  [/replica|^guest-disk-failed$/, { guest: "replication", datacenter: "replication" }],
+  [/replica|^(guest-disk-failed|node-returning)$/, { guest: "replication", datacenter: "replication" }],
   [/bridge|^bond-|^migration-network-/, { guest: "hardware", node: "network" }],
   [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
   [/^ha-error$/, { guest: "tasks" }],

@@ -2,8 +2,6 @@
 
 import { useMemo } from "react";
 import { useProblemRows } from "../api/problems";
-import { readHa } from "../ha/model";
-import { useHaIfUsed } from "../ha/status";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 import { causesOf } from "./causes";
@@ -13,10 +11,6 @@ import { allProblems } from "./model";
 export function useProblems(cluster: Cluster) {
   const t = useText();
   const { data, error, isPending } = useProblemRows();
-  const { rows } = useHaIfUsed(cluster);
-  const causes = useMemo(
-    () => causesOf(allProblems(data ?? [], rows && readHa(rows, cluster.nodes), cluster, t)),
-    [data, rows, cluster, t],
-  );
+  const causes = useMemo(() => causesOf(allProblems(data ?? [], cluster, t)), [data, cluster, t]);
   return { causes, isKnown: Boolean(data) && !error, isPending, error };
 }

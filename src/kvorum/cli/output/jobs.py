@@ -51,6 +51,8 @@ def replication_status(value: object, presentation: Presentation) -> str:
     text = _STATUS % head if presentation.header else ""
     for row in _by_guest(value):
         state = "SYNCING" if row.get("pid") else str(row.get("error") or "OK")
+        if for_people and "catching_up" in row:  # the error is from the target's absence
+            state, row = f"catching up, {row['catching_up']} %", {**row, "replica_text": ""}
         if for_people and (seconds := row.get("remaining")):
             state += f", {row.get('phase')}, {datetime.timedelta(seconds=int(str(seconds)))} left"
         if for_people and (replica := str(row.get("replica_text", ""))) and "replica is" not in state:

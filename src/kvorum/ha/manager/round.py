@@ -233,6 +233,7 @@ class Round:
         old = self.statuses[sid]
         self.number += 1
         moves = state in MOVING or old.state in MOVING
+        is_failing = (failed_nodes or old.failed_nodes) and state in (State.STARTED, State.ERROR, *MOVING)
         new = Status(
             state,
             node or old.node,
@@ -252,6 +253,7 @@ class Round:
             failed_disk=damaged and old.failed_disk,
             damaged_at=old.damaged_at if damaged or state is State.STARTED else 0.0,
             tried_replicas=() if state in (State.STOPPED, State.RECOVERY) else old.tried_replicas,
+            recovered_from=old.recovered_from if is_failing else "",
         )
         self.put(sid, new)
         if state is not old.state:

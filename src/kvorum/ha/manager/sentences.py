@@ -40,7 +40,7 @@ _SENTENCES: Mapping[str, str] = {
     "node_state": "node {node} is {to} (was {from})",
     "rearm": "HA is armed again",
     "rebalance_on_start": "{service} starts on {target}, which has more free resources",
-    "recovery_policy_failed": "{service} did not start on {nodes}; HA stops trying until it is disabled",
+    "recovery_policy_failed": "{service} did not start on {nodes}; HA stops trying",
     "recovery_target": "{service} is recovered from {from} to {to}",
     "recovery_unfinished": "{service} is incomplete ('{lock}'), so it is not recovered",
     "replica_used": "{service} continues from its replica on {node}, as it was at {point}: {loss}",
@@ -110,4 +110,5 @@ def loss_clause(lost_s: float, node: str, *, is_damaged: bool = False) -> str:
 
 
 def _format_value(value: object) -> str:
-    return ", ".join(map(str, value)) if isinstance(value, list | tuple | set | frozenset) else str(value)
+    items = value if isinstance(value, list | tuple | set | frozenset) else [value]
+    return ", ".join(dict.fromkeys(map(str, items)))

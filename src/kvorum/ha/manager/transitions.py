@@ -473,6 +473,8 @@ def _error(round: Round, sid: str, status: Status) -> None:
     resource = round.resources[sid]
     if resource.request is Request.DISABLED:
         round.change(sid, State.STOPPED, failed_nodes=())
+    elif status.could_not_start:
+        round.wait(sid, Cause.ERROR, "Fix the cause of the failure, then start it again.")
     elif not status.damaged:
         round.wait(sid, Cause.ERROR, "Disable it, fix the cause of the failure, then start it again.")
     elif resource.node not in ("", status.node):  # somebody has recovered the guest from a copy

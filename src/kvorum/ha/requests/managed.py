@@ -134,11 +134,15 @@ class ManagedGuests(Participant, Fencing):
         command, action = _REQUESTS[kind]
         if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
             require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} {label}")
-        if kind in (Kind.START, Kind.MIGRATE):
+        is_asked = kind is Kind.START and operation.origin is Origin.USER and not operation.ends_reboot
+        tries_again = is_asked and record.disarm is None and status is not None and status.could_not_start
+        if kind in (Kind.START, Kind.MIGRATE) and not tries_again:
             refuse_in_error(sid, record)
 
         async def run(log: TaskLog) -> None:
             log.line(step(f"Requesting HA {command} for {label}", shown=f"asking HA to {command} {label}"))
+            if tries_again:
+                await self._forget_failed_starts(sid, operation.who)
             with self._followers.follow(sid, log) as follower:
                 order = await self._submit_request(operation, log)
                 await self._wait(follower, action, operation, order)
@@ -236,16 +240,35 @@ class ManagedGuests(Participant, Fencing):
                 f"Can't reboot {label_of(sid)} now, because HA would not start it; see 'ha-manager status'."
             )
 
+    async def _request(self, sid: str, state: Request, who: str) -> None:
+        def edit(files: Draft) -> None:
+            files.resources = files.resources.changed(sid, {"state": str(state)})
+
+        await change(self._store, edit, who=who)
+
+    async def _forget_failed_starts(self, sid: str, who: str) -> None:
+        """Disable a resource until the manager has ended its state ``error``. Every version does that."""
+
+        def has_ended() -> bool:
+            status = read_status(self._store).resources.get(sid)
+            return status is None or status.state is not State.ERROR
+
+        if has_ended():
+            return
+        try:
+            await self._request(sid, Request.DISABLED, who)
+            await until(has_ended, on=[self._store.on_files("ha")], within_s=IDLE_S)
+        except TimeoutError:
+            raise self._no_progress(sid) from None
+        finally:
+            await self._request(sid, Request.STARTED, who)
+
     async def _submit_request(self, operation: Operation, log: TaskLog) -> ResourceOrder | None:
         """Pass a request to the HA manager. Returns its order, or ``None`` for a start, which needs none."""
         store, sid, who = self._store, self._sid(operation.vmid), operation.who
         if operation.kind is Kind.START:
-
-            def edit(files: Draft) -> None:
-                files.resources = files.resources.changed(sid, {"state": str(Request.STARTED)})
-
             if not operation.ends_reboot:  # a reboot must not undo a stop that was ordered meanwhile
-                await change(store, edit, who=who)
+                await self._request(sid, Request.STARTED, who)
             return None
         if operation.kind is Kind.MIGRATE:
             order = Move(State.MIGRATE, operation.target)

@@ -110,6 +110,9 @@ def _has_succeeded(progress: Progress, action: Action) -> bool:
 def _gave_up(progress: Progress, verb: str) -> KvorumError:
     failed = progress.reported or next((bad for _, bad in reversed(progress.ended) if bad), None)
     reason = failed.reason if failed else "see the log of its task"
+    if verb == "start" and progress.status is not None and progress.status.could_not_start:
+        text = f"HA could not start {progress.sid}: {reason}; fix the cause, and start it again"
+        return KvorumError(text).meaning(Failure.NEVER).with_cause(failed.cause if failed else None)
     return (
         KvorumError(
             f"HA could not {verb} {progress.sid}: {reason}; fix "

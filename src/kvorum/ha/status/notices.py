@@ -8,15 +8,16 @@ from functools import partial
 
 from kvorum.core.memo import Memo
 from kvorum.guests.status.labels import configured_labels
+from kvorum.ha import closing
 from kvorum.ha.manager.status_file import FILE, parse_status
 from kvorum.ha.model import MOVING, ManagerStatus, NodeState, State, Status, label_of, vmid_of
-from kvorum.notifications import Event
+from kvorum.notifications import Event, outages
 from kvorum.notifications.conditions import Conditions
 from kvorum.replication.copies import failover
 from kvorum.store import File, Store
 
 GATHER_S = 60.0
-"""How long the message about a node's recovered guests waits for those that are still starting."""
+"""How long the message about a node's guests waits for the next of them to start, or to fail."""
 BLIND_S = 120.0
 """After a longer pause between two looks, another node has been the one that reports."""
 _COMING = frozenset({State.STARTED, State.REQUEST_START, State.REQUEST_START_BALANCE, *MOVING})
@@ -25,12 +26,21 @@ _COMING = frozenset({State.STARTED, State.REQUEST_START, State.REQUEST_START_BAL
 
 def register(conditions: Conditions, store: Store) -> None:
     """Register the conditions ``fencing``, ``ha-recovered`` and ``ha-error``."""
-    parsed, recoveries = Memo(_parse), _Recoveries(store)
+    parsed, recoveries, errors = Memo(_parse), _Recoveries(store), _Errors(store)
 
     async def fenced(reported: Collection[str], now: float) -> Collection[str]:
         if (status := parsed.of(store.read(FILE))) is None:
             return reported
-        return {node for node, state in status.nodes.items() if state == NodeState.FENCE}
+        # A new master can end the fencing before this node has looked, or begin it a second time.
+        earlier = {
+            *reported,
+            *(each.recovered_from for each in status.resources.values() if each.state in _COMING),
+        }
+        fencing = {node for node, state in status.nodes.items() if state == NodeState.FENCE}
+        return fencing | (earlier & outages.absent(store))
+
+    def planned(node: str) -> str:
+        return node if store.read(closing.record_path(node)) is not None else ""
 
     async def recovered(reported: Collection[str], now: float) -> Collection[str]:
         status = parsed.of(store.read(FILE))
@@ -39,14 +49,10 @@ def register(conditions: Conditions, store: Store) -> None:
     async def failed(reported: Collection[str], now: float) -> Collection[str]:
         if (status := parsed.of(store.read(FILE))) is None:
             return reported
-        return {sid for sid, resource in status.resources.items() if resource.state == State.ERROR}
-
-    def node_of(sid: str) -> str:
-        status = parsed.of(store.read(FILE))
-        return status.resources[sid].node if status is not None and sid in status.resources else ""
+        return errors.look(status, reported, now)
 
     add = partial(conditions.add, on=[store.on_files(FILE)])
-    add("fencing", fenced, _fencing_event, node_of=lambda node: node, every_s=None)
+    add("fencing", fenced, _fencing_event, node_of=lambda node: node, follows=planned, every_s=None)
     add(
         "ha-recovered",
         recovered,
@@ -54,7 +60,55 @@ def register(conditions: Conditions, store: Store) -> None:
         lambda key: key.partition(" ")[0],
         while_=lambda: store.read(FILE),
     )
-    add("ha-error", failed, lambda sids: _error_event(sids, node_of(sids[0])), node_of=node_of, every_s=None)
+    add("ha-error", failed, errors.event, errors.node_of, while_=lambda: errors.waiting)
+
+
+class _Errors:
+    """Gathers the guests that HA has given up on, so that a failed rescue of many guests is one message."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._failed: dict[str, Status] = {}
+        self.waiting: dict[str, float] = {}
+        """When this node first saw each error that is not reported yet."""
+
+    def look(self, record: ManagerStatus, reported: Collection[str], now: float) -> set[str]:
+        """Returns the resources that count as reported from now on."""
+        statuses = record.resources
+        self._failed = failed = {sid: each for sid, each in statuses.items() if each.state is State.ERROR}
+        self.waiting = {sid: self.waiting.get(sid, now) for sid in failed if sid not in reported}
+        delayed = {
+            each.recovered_from for each in statuses.values() if each.state in _COMING and not each.running
+        }
+        delayed &= {
+            failed[sid].recovered_from for sid, time in self.waiting.items() if abs(now - time) < GATHER_S
+        }
+        return failed.keys() - {sid for sid in self.waiting if failed[sid].recovered_from in delayed - {""}}
+
+    def node_of(self, sid: str) -> str:
+        """Returns the node of a resource from the last look."""
+        return self._failed[sid].node
+
+    def event(self, sids: Sequence[str]) -> Event:
+        """Returns the event for the new errors on one node."""
+        node = self.node_of(sids[0])
+        guests = [
+            {
+                "guest": _named(self._store, node, sid),
+                "node": node,
+                "source": self._failed[sid].recovered_from,
+                "reason": self._failed[sid].error.rstrip("."),
+            }
+            for sid in sids
+        ]
+        data = {
+            "vmid": ", ".join(str(vmid_of(sid)) for sid in sids),
+            "guest": ", ".join(map(label_of, sids)),
+            "node": node,
+            "start": all(self._failed[sid].could_not_start for sid in sids),
+            "guests": guests,
+        }
+        return Event("ha-error", "error", {"hostname": node}, data)
 
 
 @dataclass(slots=True)
@@ -96,7 +150,7 @@ class _Recoveries:
                 self._awaited[key] = each
         since = {key: each.runs_since for key, each in self._awaited.items() if each.runs_since is not None}
         delayed = {each.source for key, each in self._awaited.items() if key not in since}
-        delayed -= {self._awaited[key].source for key, time in since.items() if abs(now - time) >= GATHER_S}
+        delayed &= {self._awaited[key].source for key, time in since.items() if abs(now - time) < GATHER_S}
         due = {key for key in since if self._awaited[key].source not in delayed}
         return due | (reported & recorded.keys())
 
@@ -120,11 +174,9 @@ class _Recoveries:
             recovery.lost_s = None
 
     def _row(self, recovery: _Recovery) -> dict[str, object]:
-        vmid, label = vmid_of(recovery.sid), label_of(recovery.sid)
-        name, _ = configured_labels(self._store, recovery.node, vmid)
         return {
-            "vmid": vmid,
-            "guest": f"{label} ({name})" if name else label,
+            "vmid": vmid_of(recovery.sid),
+            "guest": _named(self._store, recovery.node, recovery.sid),
             "node": recovery.node,
             "from-replica": recovery.lost_s is not None,
             "lost": recovery.lost_s or 0,
@@ -136,10 +188,9 @@ def _fencing_event(nodes: Sequence[str]) -> Event:
     return Event("fencing", "error", {"hostname": nodes[0]}, {"node": names, "failed-node": names})
 
 
-def _error_event(sids: Sequence[str], node: str) -> Event:
-    vmids = ", ".join(sid.partition(":")[2] for sid in sids)
-    data = {"vmid": vmids, "guest": ", ".join(map(label_of, sids)), "node": node}
-    return Event("ha-error", "error", {"hostname": node}, data)
+def _named(store: Store, node: str, sid: str) -> str:
+    name, _ = configured_labels(store, node, vmid_of(sid))
+    return f"{label_of(sid)} ({name})" if name else label_of(sid)
 
 
 def _parse(file: File | None) -> ManagerStatus | None:

@@ -50,6 +50,10 @@ def _not_running(sid: str, status: Status, wait: Wait | None, *, shall_run: bool
             reason = f"{wait.sentence} The last error was: {reason}."
             values: dict[str, str | int] = {"vmid": vmid, "node": status.node, "reason": reason}
             return Problem("ha-waiting", Severity.ERROR, Object.guest(vmid), message, reason, values)
+        if status.could_not_start:
+            message, remedy = f"{label} could not start: {reason}.", f"Mend the cause, and start the {noun}."
+            values = {"vmid": vmid, "reason": reason, "cause": "start"}
+            return Problem("ha-error", Severity.ERROR, Object.guest(vmid), message, remedy, values)
         return Problem(
             "ha-error",
             Severity.ERROR,

@@ -14,6 +14,7 @@ from kvorum.core import clock
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.reconciler import until
 from kvorum.ha import closing
+from kvorum.notifications import outages
 from kvorum.operations.migration import network
 from kvorum.problems import report
 from kvorum.problems.checks.port_listener import Endpoint, endpoints, transfer_networks
@@ -78,6 +79,9 @@ async def _check_node(store: Store, member: Member, api_port: int) -> list[Probl
         return []  # the change of the membership starts another run
     if not was_online:
         return [_outside(node)] if api_is_open and store.membership.is_online(store.node) else []
+    # Until its daemons run, a node that has rebooted is known by the test ports of its former life.
+    if tests != endpoints(store, node) or (not api_is_open and node in outages.starting(store)):
+        tests, are_open = [], []
     problems = [] if api_is_open else [_api_closed(node, member.address, api_port)]
     closed = [test for test, is_open in zip(tests, are_open, strict=True) if not is_open]
     return problems + [_migration_closed(node, test) for test in closed]

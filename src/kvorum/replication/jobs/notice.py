@@ -23,7 +23,8 @@ def failed(job: Job, guest: str, state: schedule.Job, node: str, point: float) -
 
     ``point`` is the time of the newest restore point that the target announces, or 0.
     """
-    if state.failures != NOTIFY_AT_FAILURES:
+    is_news = state.own_failures == NOTIFY_AT_FAILURES and state.excuse is None
+    if not is_news and state.failures != NOTIFY_AT_FAILURES:
         return None
     synced = max(point, state.last_sync)
     last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(synced)) if synced else ""
@@ -34,6 +35,7 @@ def failed(job: Job, guest: str, state: schedule.Job, node: str, point: float) -
         {"job": job.id, "vmid": job.vmid, "source": node, "target": job.target, "error": state.error,
          "last-sync": last, "guest-id": job.vmid, "job-target": job.target, "failure-count": state.failures,
          "next-sync": state.due, "guest": guest},
+        follows="" if is_news else job.target,
     )  # fmt: skip
 
 

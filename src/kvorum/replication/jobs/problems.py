@@ -4,28 +4,36 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
+from kvorum.core import clock
 from kvorum.core.guest_types import GuestType, common_noun
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import containers, owners
-from kvorum.notifications import Event
+from kvorum.notifications import Event, outages
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, FreshnessReader
+from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Store
 
 NO_REPLICA_S = 3600.0
 """How long a job may have no usable replica before a notification is sent. A first run takes time."""
+STALL_S = 900.0
+"""How long a replica that catches up may stay at the same percentage."""
 
 
 async def find_problems(
-    store: Store, reader: FreshnessReader, is_due: Callable[[str], bool], left_out: Sequence[Announced] = ()
+    store: Store,
+    reader: FreshnessReader,
+    is_due: Callable[[str], bool],
+    left_out: Sequence[Announced] = (),
+    is_excused: Callable[[str], bool] = lambda id: False,
 ) -> list[Problem]:
     """Returns a problem for each enabled job of this node that fails, is overdue or has no usable replica.
 
     ``is_due`` tells whether a job runs or is about to. Such a job is already mending an unusable replica.
     ``left_out`` are this node's replicas that it can't announce. They are problems too, as are the replicas
-    that it can't remove.
+    that it can't remove. See ``Runner.is_excused``.
     """
     problems = unannounced(store.node, left_out, containers(store.guests()))
     removed = (
@@ -36,7 +44,7 @@ async def find_problems(
         if state.catching_up is not None:
             continue
         if state.neglect is Neglect.FAILING:
-            problems.append(_failed(state))
+            problems.append(_failed(state, is_excused=is_excused(state.job)))
         elif state.neglect in NO_RUNS or (_lacks_replica(state) and not is_due(state.job)):
             problems.append(_outdated(state))
     return problems
@@ -57,6 +65,52 @@ def unannounced(node: str, copies: Sequence[Announced], container_ids: Collectio
         )
         for copy in copies
     ]
+
+
+class CatchUps:
+    """Reports the replicas that catch up after their node's outage: as progress, unless they stall."""
+
+    def __init__(self, store: Store, reader: FreshnessReader) -> None:
+        self._store, self._reader = store, reader
+        self._since: dict[tuple[str, int], float] = {}
+        """When each job has reached its present percentage."""
+
+    async def problems(self) -> list[Problem]:
+        """Returns an entry for each job of this node that catches up."""
+        store, now = self._store, clock.now()
+        before, self._since, problems = self._since, {}, []
+        begun, starting = {job for job, _ in before}, outages.starting(store)
+        if not (begun or starting or store.node in store.published(CATCH_UP_KEY)):
+            return []
+        for state in _enabled(store, self._reader, [store.node]):
+            percent, is_return = state.catching_up, state.job in begun or state.node in starting
+            if is_return and state.sync is not None and state.sync.state is SyncState.CATCHING_UP:
+                percent = max(percent or 0, state.sync.percent)
+            if percent is not None:
+                since = self._since[state.job, percent] = before.get((state.job, percent), now)
+                problems.append(_catching_up(state, percent, is_stalled=now - since >= STALL_S))
+        return problems
+
+
+def _catching_up(state: Freshness, percent: int, *, is_stalled: bool) -> Problem:
+    replica, guest = f"The replica of {state.label} on node {state.node}", Object.guest(state.vmid)
+    values: dict[str, str | int] = {"vmid": state.vmid, "job": state.job, "target": state.node}
+    values["percent"] = percent
+    if is_stalled:
+        message = f"{replica} has stopped catching up at {percent} %."
+        remedy = f"Read the job's log, and check the storage and the network of {state.node}."
+        return Problem("replica-stalled", Severity.WARNING, guest, message, remedy, values)
+    message, values["awaits"] = f"{replica} is catching up, {percent} %.", state.node
+    return Problem("replica-catching-up", Severity.NOTICE, guest, message, "This ends by itself.", values)
+
+
+def outage_behind(store: Store, reader: FreshnessReader, id: str) -> str:
+    """Returns the node whose outage explains why a job's replica is behind, or ""."""
+    if (job := jobs(store).get(id)) is None or (state := reader.of_job(job)) is None:
+        return ""
+    if state.catching_up is not None or (state.sync and state.sync.state is SyncState.CATCHING_UP):
+        return job.target
+    return min(outages.excused(store) & {job.source, job.target}, default="")
 
 
 class OutdatedReplicas:
@@ -115,15 +169,16 @@ def _lacks_replica(state: Freshness) -> bool:
     return state.unusable not in (None, Unusable.TARGET_OFF)  # an offline node is reported once, elsewhere
 
 
-def _failed(state: Freshness) -> Problem:
+def _failed(state: Freshness, *, is_excused: bool) -> Problem:
     job, vmid, target, reason = state.job, state.vmid, state.node, state.error.rstrip(".")
+    awaits = {"awaits": target} if is_excused else {}
     return Problem(
         code="replication-failed",
         severity=Severity.ERROR,
         object=Object.guest(vmid),
         message=f"The replication of {state.label} to node {target} failed: {reason}.",
         remedy=f"Mend the cause. The job tries again by itself, or at once with 'pvesr schedule-now {job}'.",
-        values={"vmid": vmid, "job": job, "target": target, "reason": reason},
+        values={"vmid": vmid, "job": job, "target": target, "reason": reason, **awaits},
     )
 
 

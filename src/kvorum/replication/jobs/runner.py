@@ -24,6 +24,7 @@ from kvorum.core.reconciler import TICK_S, Reconciler, running, until
 from kvorum.core.task_lines import detail, prefixed, step
 from kvorum.core.waiting import until_first
 from kvorum.guests.registry import Registry, config_file
+from kvorum.notifications import outages
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.failover import pending
@@ -37,6 +38,7 @@ from kvorum.replication.jobs.schedule import (
     Configured,
     Ended,
     Event,
+    Excuse,
     Requested,
     State,
     TargetBack,
@@ -55,6 +57,8 @@ LOOK_S = 1.0
 MAX_LINES = 1000
 MAX_WARNINGS = 5
 _MADE_WAY = "the run has made way for another job of its guest, and goes on afterwards"
+_NOT_READY = ("no-quorum", "daemon-down", "node-offline")
+"""The codes of the errors with which a node answers while it starts."""
 SHARE_S = 30.0
 """How long a long run, or a verification that hangs, may keep another run of its guest waiting."""
 
@@ -163,7 +167,7 @@ class Runner:
             "duration": round(job.duration, 3),
         }  # fmt: skip
         row |= {"error": job.error} if job.error else {}
-        row |= {"catching_up": self._percent(id)} if job.is_catching_up else {}
+        row |= {"catching_up": self._percent(id)} if self._is_catching_up(job) else {}
         progress = self._follower.progress(id) if job.running else None
         if progress is not None and (seconds := progress.remaining_s(time.monotonic())) is not None:
             row |= {"phase": progress.phase, "remaining": seconds}
@@ -178,6 +182,10 @@ class Runner:
         """Returns whether a job is running, waits for its turn, or is so new that it has no state yet."""
         job = self._state.jobs.get(id)
         return job is None or job.running or (job.due is not None and job.due <= time.time())
+
+    def is_excused(self, id: str) -> bool:
+        """Returns whether a job's last run has failed only because its target was offline or starting."""
+        return id in self._state.jobs and self._state.jobs[id].excuse is not None
 
     def log(self, id: str) -> list[str]:
         """Returns the log lines of a job's last run."""
@@ -368,11 +376,16 @@ class Runner:
         if self._told != self._published:
             self._told = self._published
             self._on_change()
-        percents = {id: self._percent(id) for id, job in self._state.jobs.items() if job.is_catching_up}
+        percents = {
+            id: self._percent(id) for id, job in self._state.jobs.items() if self._is_catching_up(job)
+        }
         if errors or percents or any(self._published):  # an earlier daemon's errors stay until they expire
             self._store.keep_published(ERRORS_KEY, encode_errors(errors) if errors else None)
             self._store.keep_published(CATCH_UP_KEY, msgspec.msgpack.encode(percents) if percents else None)
         self._published = set(errors), set(percents)
+
+    def _is_catching_up(self, job: schedule.Job) -> bool:
+        return job.is_catching_up or (job.excuse is not None and job.target in outages.starting(self._store))
 
     def _percent(self, id: str) -> int:
         return self._follower.progress(id).percent if self._state.jobs[id].running else 0
@@ -423,7 +436,7 @@ class Runner:
         except GuestLocked as error:
             ended = Ended(id, error=str(error), busy=True)
         except KvorumError as error:
-            ended = Ended(id, error=str(error))
+            ended = self._failure(id, error)
         except Exception as error:
             log.exception("replication job %s", id)
             ended = Ended(id, error=f"internal error: {describe_unexpected(error)}")
@@ -437,6 +450,15 @@ class Runner:
         self._steps.wake()
         await self._notify_failure(id, ended)
         return ended
+
+    def _failure(self, id: str, error: KvorumError) -> Ended:
+        store, target = self._store, self._state.jobs[id].target
+        if target in outages.absent(store):
+            return Ended(id, error=str(error), excuse=Excuse.TARGET_OFF)
+        is_early = isinstance(error, Unreachable) or (error.cause and error.cause["code"] in _NOT_READY)
+        if is_early and store.membership.quorate and target in outages.starting(store):
+            return Ended(id, error=f"node '{target}' is still starting", excuse=Excuse.TARGET_STARTING)
+        return Ended(id, error=str(error))
 
     async def _send(self, job: Job, job_log: JobLog) -> Sent:
         """Run a job, and cancel the run if its target goes offline or the job gets another target.

@@ -19,6 +19,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from enum import Enum
 from types import MappingProxyType
 
 from kvorum.core.calendar_event import CalendarEvent
@@ -35,6 +36,13 @@ AFTER_REQUEST_S = 1.0
 
 A migration requests a run, and needs this pause to lock the guest before the job starts again.
 """
+
+
+class Excuse(Enum):
+    """Why a failed run says nothing about its job."""
+
+    TARGET_OFF = "off"
+    TARGET_STARTING = "starting"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +79,10 @@ class Job:
     error: str = ""
     target_returned: bool = False
     """Whether the target has come back since the failures in a row began."""
+    excuse: Excuse | None = None
+    """The excuse of the latest failure."""
+    own_failures: int = 0
+    """How many of the ``failures`` had no excuse."""
 
     @property
     def is_catching_up(self) -> bool:
@@ -78,6 +90,8 @@ class Job:
 
         A node's first answers after its boot may be refusals, so a few further runs count too.
         """
+        if self.excuse is Excuse.TARGET_STARTING:
+            return True
         return self.target_returned and (self.retries < CATCH_UP_RUNS if self.running else not self.retries)
 
 
@@ -144,6 +158,7 @@ class Ended:
 
     This does not count as a failure.
     """
+    excuse: Excuse | None = None
 
 
 Event = Configured | Tick | Requested | Changed | TargetBack | Ended
@@ -259,11 +274,14 @@ def _ended(job: Job, event: Ended, now: float) -> Job:
         if job.on_request and not job.requested and job.due is not None:
             job = replace(job, due=max(job.due, now + AFTER_REQUEST_S))
         duration = max(0.0, now - job.last_try)
+        job = replace(job, excuse=None, own_failures=0)
         return replace(
             job, failures=0, retries=0, target_returned=False, last_sync=event.sync, duration=duration
         )
     if not event.busy:
-        job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
+        retries = 1 if event.excuse is Excuse.TARGET_STARTING else job.retries + 1
+        own = job.own_failures + (event.excuse is None)
+        job = replace(job, failures=job.failures + 1, retries=retries, excuse=event.excuse, own_failures=own)
     pause = FIRST_RETRY_S if event.busy else _retry_delay(job)
     return job if job.requested or job.changed else replace(job, due=now + pause, changed=job.on_change)
 

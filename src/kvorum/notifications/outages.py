@@ -1,0 +1,70 @@
+"""Tells which nodes are offline, or have just returned and are still starting their services.
+
+What fails for lack of such a node is no news of its own. Each node publishes the outages that it sees, from
+their beginning on. So a returning node learns of its own, and no clocks are compared.
+"""
+
+from __future__ import annotations
+
+import math
+
+from kvorum.core import clock
+from kvorum.core.reconciler import Reconciler
+from kvorum.store import Membership, Store
+
+KEY = "outages"
+STARTUP_S = 180.0
+"""How long a node may take from its return to the cluster until all its services work."""
+
+
+def absent(store: Store) -> set[str]:
+    """Returns the other nodes that are offline."""
+    return set(store.membership.nodes) - {store.node, *store.membership.online}
+
+
+def starting(store: Store) -> set[str]:
+    """Returns the nodes that have returned within the last ``STARTUP_S``."""
+    named = b" ".join(store.published(KEY).values()).decode(errors="replace").split()
+    return set(named).intersection(store.membership.online)
+
+
+def excused(store: Store) -> set[str]:
+    """Returns the nodes that are absent or starting."""
+    return absent(store) | starting(store)
+
+
+class Outages:
+    """Follows the outages that one node sees. Does no I/O."""
+
+    def __init__(self) -> None:
+        self._ends: dict[str, float] = {}
+        self._seen = set[str]()
+
+    def step(self, membership: Membership, now: float) -> dict[str, float]:
+        """Returns the seconds that are left of each outage. They are infinite while its node is offline."""
+        nodes, online = set(membership.nodes), set(membership.online)
+        self._seen |= online
+        # A minority is itself the side that is away, and so is a node that has just booted.
+        if membership.quorate or (2 * len(online) >= len(nodes) and nodes <= self._seen):
+            self._ends |= dict.fromkeys(nodes - online, math.inf)
+        self._ends = {
+            node: min(end, now + STARTUP_S) if node in online else end
+            for node, end in self._ends.items()
+            if node in nodes and end > now
+        }
+        return {node: end - now for node, end in self._ends.items()}
+
+
+def publisher(store: Store) -> Reconciler:
+    """Returns the work that publishes this node's view."""
+    outages, published = Outages(), b""
+
+    async def step() -> float | None:
+        nonlocal published
+        left = outages.step(store.membership, clock.now())
+        if (value := " ".join(sorted(left)).encode()) != published:
+            store.keep_published(KEY, value or None)
+            published = value
+        return min(left.values(), default=None)
+
+    return Reconciler("outages", step, on=[store.watch_membership])
