@@ -45,7 +45,7 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "updates install": "install them",
         "migrateall": "move all guests to another node",
         "task list": "list this node's tasks",
-        "task log": "show a task's whole log",
+        "task log": "show a task's log",
     },
     "pvesm": {
         "status": "show the storages and their space",

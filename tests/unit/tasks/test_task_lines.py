@@ -1,0 +1,34 @@
+"""Tests the marks that tell a terminal what to show of a task's log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvorum.core.task_lines import Mark, detail, mark_of, result
+from kvorum.node.updates.files import Says
+from kvorum.node.updates.installer import _shown
+from kvorum.tasks.log_file import MAX_MARKS, TaskLogFile
+
+
+@pytest.mark.parametrize(
+    ("line", "role"),
+    [
+        ("Unpacking libgpg-error0:amd64 (1.51-4) ...", "output"),
+        ("dpkg: warning: unable to delete old directory", "step"),
+        ("E: Unable to fetch some archives", "step"),
+        (Says.DOWNLOAD, "step"),
+    ],
+)
+def test_an_update_shows_its_own_steps_and_the_complaints_of_apt(line: str, role: str) -> None:
+    assert mark_of(_shown(line.encode())).role == role
+
+
+def test_a_log_keeps_its_newest_marks_without_control_characters(tmp_path: Path) -> None:
+    with TaskLogFile(tmp_path / "log", lambda *_: None) as log:
+        for number in range(MAX_MARKS):
+            log.line(detail(str(number)))
+        log.line(result("last", shown="a\x1b[2J"))
+    assert len(log.marks) == MAX_MARKS and "0" not in log.marks
+    assert log.marks["last"] == Mark("result", "a\\x1b[2J")
