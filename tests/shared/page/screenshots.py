@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 
@@ -29,7 +30,7 @@ def open_page(browser: Browser, cluster: ServedCluster, height: int) -> Page:
 def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
     """Writes the pictures. The last one cuts the power of a node."""
     expect(page.get_by_role("region", name="Problems")).to_contain_text("All is well")
-    expect(page.get_by_role("region", name="If a node fails")).to_contain_text("starts on")
+    expect(page.get_by_role("region", name="Totals")).to_contain_text(re.compile(r"\d protected"))
     settle(page)
     page.screenshot(path=folder / "page.png")
 

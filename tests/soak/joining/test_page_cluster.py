@@ -200,6 +200,7 @@ def test_two_nodes_form_a_cluster_through_the_page(
     expect(banner).to_contain_text("1 of 3 votes are present, 2 are needed. 1 more vote brings it back.")
     n2.goto(f"{pages['n2']}/#/node/n2")
     expect(banner).to_contain_text("Switch on: n1.")
+    n1.goto(f"{pages['n1']}/#/datacenter/cluster")
     expect(n1.get_by_role("region", name="Quorum")).to_contain_text("Offline: n2.")
     expect(n1.locator(".kv-banners")).to_be_empty()
     lab.heal()

@@ -71,7 +71,7 @@ def test_a_warning_with_a_code_gets_the_pages_sentence_and_ends_with_its_gap(pag
 
 
 def test_the_page_reads_on_while_the_browser_thinks_that_it_is_offline(page: Page) -> None:
-    expect(page.get_by_role("region", name="Quorum")).to_be_visible()
+    expect(page.get_by_role("region", name="Totals")).to_be_visible()
     page.evaluate("dispatchEvent(new Event('offline'))")
     go_to(page, "#/datacenter/backups")
     expect(page.get_by_role("region", name="Backup jobs")).to_be_visible()

@@ -70,12 +70,14 @@ def test_a_backup_job_shows_its_last_result(page: Page, server: Any) -> None:
 
 
 def test_the_page_promises_running_vms_only_where_no_watchdog_is_armed(page: Page, server: Any) -> None:
+    go_to(page, "#/datacenter/cluster")
     card = page.get_by_role("region", name="Quorum")
     server.world.online = {"pve", "pve2"}
     expect(card).to_contain_text("Running guests keep running")
     server.world.ha.resources = {"vm:100": {"state": "started"}}
     reset = "HA's watchdog restarts pve, and its VMs stop: 100 web, 101 database."
     expect(card).to_contain_text(reset)
+    go_to(page, "#/datacenter/nodes")
     forecast = page.get_by_role("region", name="If a node fails")
     expect(forecast.get_by_role("row", name="pve2 ")).to_contain_text(reset)
     expect(forecast.get_by_role("row", name="pve3 is offline now")).to_contain_text("120 archive")
@@ -90,6 +92,7 @@ def test_a_long_forecast_begins_with_its_worst_case(page: Page) -> None:
     rows[-1]["guests"] = [{"vmid": 100, "cause": "unmanaged"}]
     page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
     page.reload()
+    go_to(page, "#/datacenter/nodes")
     forecast = page.get_by_role("region", name="If a node fails")
     expect(forecast.get_by_role("rowheader")).to_have_text(["n8", "n1", "n2", "n3", "n4", "n5"])
     forecast.get_by_role("button", name="Show more (2 left)").click()
@@ -106,6 +109,7 @@ def test_the_forecast_says_what_another_node_lacks(page: Page) -> None:
     rows = [{"node": "pve", "guests": fates, **common}, {"node": "pve2", "guests": [], **common}]
     page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
     page.reload()
+    go_to(page, "#/datacenter/nodes")
     forecast = page.get_by_role("region", name="If a node fails")
     expect(forecast).to_contain_text("lack something that it needspve2 has no bridge vmbr1.")
     expect(forecast).to_contain_text("starts on pve2Its CD is ejected.")
@@ -183,7 +187,7 @@ def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, serve
     page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
     page.reload()
     texts = ("is off, and moves to pve2", "can't be started elsewhere: no other node has a complete replica")
-    for route, name in (("", "If a node fails"), ("node/pve", "If pve fails")):
+    for route, name in (("datacenter/nodes", "If a node fails"), ("node/pve", "If pve fails")):
         go_to(page, f"#/{route}")
         panel = page.get_by_role("region", name=name)
         for text in texts:

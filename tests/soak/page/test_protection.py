@@ -141,7 +141,7 @@ def test_the_summary_puts_failures_and_gaps_first_and_restores_a_deleted_vm(page
     page.reload()
     open_section(page, "Protection")
     guests = page.get_by_role("region", name="Protection of each guest")
-    expect(guests).to_contain_text("Gaps in 4 of 5 guests")
+    expect(guests).to_contain_text("1 of 5 protected")
     expect(guests.locator("tbody tr")).to_contain_text(["failed", "102", "120", "starts on pve3"])
     expect(guests.get_by_role("row", name="101 database")).to_contain_text("but in no job")
     expect(page.get_by_role("region", name="Backup jobs")).to_contain_text("failed: 110 build")

@@ -106,7 +106,7 @@ def test_every_nodes_page_shows_all_nodes_with_one_login(open_page: OpenPage) ->
             row = page.get_by_role("region", name="Nodes").get_by_role("row").filter(has=link)
             expect(row).to_contain_text("online")
             expect(row).to_contain_text(re.compile(r"% of \d+ CPU"))
-        expect(page.get_by_role("region", name="Quorum")).to_contain_text("You can lose any one node")
+        expect(page.get_by_role("region", name="Totals")).to_contain_text("Quorum OK")
         in_tree(page, NODES[-1])
         expect(page.get_by_role("region", name="Status")).to_contain_text("Linux")
 

@@ -148,7 +148,7 @@ def manage_ha(page: Page, node: str, excluded: str) -> None:
     confirm(page, "Add")
     open_section(page, "Protection", "HA")
     expect(page.get_by_role("main")).to_contain_text(f"100 web: only on n1 or {node}")
-    open_section(page, "Overview")
+    open_section(page, "Nodes")
     forecast = page.get_by_role("region", name="If a node fails")
     expect(forecast).to_contain_text("100 web starts on n1", timeout=LONG_MS)
 

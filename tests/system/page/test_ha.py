@@ -48,9 +48,10 @@ def test_where_ha_does_not_run_the_page_switches_it_on(page: Page, server: Any) 
     assert server.world.ha.agents == {"pve", "pve2"}
 
 
-def test_overview_and_node_say_what_happens_if_a_node_fails(page: Page, server: Any) -> None:
+def test_the_nodes_say_what_happens_if_a_node_fails(page: Page, server: Any) -> None:
     server.world.ha.resources = {"vm:100": {"state": "started"}}
     page.reload()
+    open_section(page, "Nodes")
     row = page.get_by_role("region", name="If a node fails").get_by_role("row", name="pve 100 web")
     expect(row).to_contain_text("100 web starts on pve3")
     row.get_by_role("link").click()

@@ -32,10 +32,10 @@ def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
 
 
 def test_the_overview_leads_with_totals_that_follow_a_failure(page: Page, server: Any) -> None:
-    tiles = page.get_by_role("region", name="Totals").get_by_role("link")
-    expect(tiles).to_contain_text(["Guests 5 3 running", "Nodes 3 3 online", "of 24 CPUs", "of 96 GiB"])
+    tiles = page.locator(".kv-totals").get_by_role("link")
+    expect(tiles).to_contain_text(["3 of 5 running", "3 of 3 nodes online", "of 24 CPUs", "of 96 GiB"])
     server.world.online -= {"pve2"}
-    expect(tiles).to_contain_text(["Guests 5 2 running", "Nodes 3 1 offline", "of 16 CPUs", "of 64 GiB"])
+    expect(tiles).to_contain_text(["2 of 5 running", "2 of 3 nodes online", "of 16 CPUs", "of 64 GiB"])
     tiles.filter(has_text="Memory").click()
     expect(page.locator("#main h1")).to_have_text("Nodes")
 
@@ -45,7 +45,7 @@ def test_a_single_node_shows_of_a_cluster_only_what_is_configured(page: Page, se
     world.guests, world.clustered = {100: world.guests[100]}, False
     page.reload()
     expect(page.get_by_role("region", name="Totals")).to_be_visible()
-    expect(page.get_by_role("region", name="Quorum")).to_have_count(0)
+    expect(main).not_to_contain_text("Quorum")
     main.get_by_role("link", name="Create or join a cluster").click()
     expect(main.get_by_role("button", name="Join Cluster")).to_be_visible()
     open_section(page, "Nodes")

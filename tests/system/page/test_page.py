@@ -193,13 +193,15 @@ class TestDatacenter:
         server.world.online = {"pve", "pve2"}
         expect(verdict).to_have_text("One more failure stops changes")
         assert verdict.evaluate("it => getComputedStyle(it).color") != fine
+        open_section(page, "Settings", "Cluster")
         expect(page.get_by_role("region", name="Quorum")).to_contain_text("Offline: pve3")
 
     def test_it_explains_quorum_and_lists_the_nodes(self, page: Page) -> None:
+        open_section(page, "Settings", "Cluster")
         card = page.get_by_role("region", name="Quorum")
         expect(card).to_contain_text("You can lose any one node.")
         open_section(page, "Nodes")
-        row = page.get_by_role("row").filter(has_text="10.0.0.2")
+        row = page.get_by_role("region", name="Nodes", exact=True).get_by_role("row", name="10.0.0.2")
         expect(row).to_contain_text("pve2")
         expect(row).to_contain_text("14 % of 8 CPUs")
         expect(row).to_contain_text("16 GiB of 32 GiB")

@@ -156,6 +156,15 @@ export const useGuestStatus = (guest: GuestPlace & { lock?: string | undefined }
 export const useGuestConfig = (guest: GuestPlace, enabled = true) =>
   useGuest("config", guest, readConfig, enabled);
 
+/**
+ * Requests a guest's settings before its view is drawn. Otherwise they would be requested last, after all
+ * that the view's panels want, and the browser would hold them back.
+ */
+export function prefetchGuest(guest: GuestPlace): void {
+  const queryKey = ["config", guest.vmid, guest.node];
+  void liveData.prefetchQuery({ queryKey, queryFn: () => readConfig(guestPath(guest)), ...RETRY_ELSEWHERE });
+}
+
 /** Returns a guest's settings. A container's raw lines become settings too, with a line for each value. */
 export async function readConfig(path: GuestPath): Promise<GuestConfig> {
   const answer: Record<string, unknown> = await call("GET", `${path}/config`);
@@ -329,13 +338,17 @@ export function useGuest<T>(
     refetchInterval: polledMs ?? interval,
     enabled,
     placeholderData: (previous, query) => (query?.queryKey[1] === vmid ? previous : undefined),
-    retryDelay: GUEST_RETRY_MS,
-    retry: (tries) => {
-      void outdate({ queryKey: ["resources"] });
-      return tries < GUEST_RETRIES;
-    },
+    ...RETRY_ELSEWHERE,
   });
 }
+
+const RETRY_ELSEWHERE = {
+  retryDelay: GUEST_RETRY_MS,
+  retry: (tries: number) => {
+    void outdate({ queryKey: ["resources"] });
+    return tries < GUEST_RETRIES;
+  },
+};
 
 const NO_NODES: never[] = [];
 const NO_STATUS_ROWS: ClusterStatusRow[] = [];

@@ -3,6 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import type { Item, Row } from "./answers";
 import { call } from "./client";
+import { outdate } from "./live";
 
 const PATH = "/kvorum/cluster/protection";
 const POLL_MS = 3000;
@@ -21,3 +22,9 @@ export const useVerdicts = (vmid?: number) =>
     queryFn: () => call("GET", PATH, { vmid }),
     refetchInterval: ({ state }) => ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
   });
+
+/** Says whether a guest needs HA, or a backup. */
+export async function setNeed(vmid: number, need: "ha" | "backup", isNeeded: boolean): Promise<void> {
+  await call("PUT", PATH, { vmid, [need]: isNeeded ? 1 : 0 });
+  await outdate({ queryKey: ["verdicts"] });
+}

@@ -27,7 +27,7 @@ export function lastResult(
   const covered = guests.filter((guest) => covers(job, guest));
   const faults = FAULTS.map((kind) => ({
     kind,
-    guests: covered.filter(({ vmid }) => byId.get(vmid)?.code === `backup-${kind}`),
+    guests: covered.filter(({ vmid }) => byId.get(vmid)?.code.replace("-test-", "-") === `backup-${kind}`),
   }));
   const last = Math.max(0, ...covered.map(({ vmid }) => byId.get(vmid)?.time ?? 0));
   return { fault: faults.find((fault) => fault.guests.length > 0), last: last || undefined };

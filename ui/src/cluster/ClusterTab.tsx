@@ -97,7 +97,6 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
           <QuorumCard
             cluster={cluster}
             quorum={quorum}
-            showLosses
             action={
               !quorum.quorate &&
               quorum.present < quorum.needed && (

@@ -3,6 +3,7 @@
 import type { ReactNode } from "react";
 import { useRights } from "../api/rights";
 import { AllGuestsTable } from "../guest/GuestsTable";
+import { OutlookTable } from "../ha/Outlook";
 import { useText, WordsFor } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
@@ -10,7 +11,7 @@ import { Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
 import { sectionOf, type DatacenterRoute, type Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
-import { isVm, type Cluster } from "../tree/model";
+import { hasPeers, isVm, type Cluster } from "../tree/model";
 import { NodesPanel } from "./NodesTable";
 import { Summary } from "./Summary";
 
@@ -67,7 +68,12 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
         </div>
       ),
     guests: guestsPanel,
-    nodes: () => <NodesPanel cluster={cluster} />,
+    nodes: () => (
+      <div className="kv-stack">
+        <NodesPanel cluster={cluster} />
+        {canAudit && hasPeers(cluster) && <OutlookTable cluster={cluster} />}
+      </div>
+    ),
     updates: () => <RollingTab cluster={cluster} />,
     selftest: () => <SelfTestTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,

@@ -25,19 +25,17 @@ export function useCurrentQuorum(): Quorum {
 interface Props {
   quorum: Quorum;
   cluster: Cluster;
-  /** Also shows each set of nodes whose failure ends quorum. */
-  showLosses?: boolean;
   action?: ReactNode;
 }
 
-export function QuorumCard({ quorum, cluster, showLosses = false, action }: Props) {
+export function QuorumCard({ quorum, cluster, action }: Props) {
   const t = useText();
-  const lossText = showLosses ? lossesText(quorum, t) : undefined;
+  const lossText = lossesText(quorum, t);
   const [first, ...others] = explainQuorum(quorum, t);
   const armed = useArmedNodes(cluster);
   const rest = [...(lossText ? [lossText] : []), ...others, ...refusedEdits(quorum, t)];
   return (
-    <Panel title={t.quorum.title} aside={<Verdict quorum={quorum} />}>
+    <Panel title={t.quorum.title} aside={<QuorumState quorum={quorum} />}>
       <div className="kv-quorum">
         <div className="kv-votes">
           <Marks quorum={quorum} />
@@ -77,7 +75,7 @@ export function QuorumCard({ quorum, cluster, showLosses = false, action }: Prop
  * The quorum's state.
  * It is green if all is well, amber if one more failure could end quorum, and red without quorum.
  */
-function Verdict({ quorum }: { quorum: Quorum }) {
+export function QuorumState({ quorum }: { quorum: Quorum }) {
   const t = useText();
   const state = quorumHealth(quorum);
   const [icon, text] = {

@@ -1,36 +1,84 @@
-/** The tiles at the top of the overview. Each tile has one total, and leads to its details. */
+/** The tiles of the overview. Each tile has one total, and leads to its details. */
 
 import type { ReactNode } from "react";
+import { useVerdicts } from "../api/verdicts";
 import { useLanguage } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Usage } from "../shell/parts";
 import { hrefOf, type Tab } from "../shell/route";
-import type { Cluster } from "../tree/model";
-import { totalsOf, type Share } from "./totals";
+import { shownState, type Cluster } from "../tree/model";
+import { QuorumState, useCurrentQuorum } from "./QuorumCard";
+import { protectionOf, totalsOf, type Share } from "./totals";
 
 export function TotalTiles({ cluster }: { cluster: Cluster }) {
-  const { t, language } = useLanguage();
-  const { guests, nodes, cpus, memory, storage } = totalsOf(cluster);
-  const ofBytes = ({ total }: Share) => t.totals.of(bytes(total, language));
-  const offline = nodes.total - nodes.used;
+  const { t } = useLanguage();
+  const { guests, nodes } = totalsOf(cluster);
+  const quorum = useCurrentQuorum();
+  const { data, error } = useVerdicts();
+  const safe = data && !error ? protectionOf(data) : undefined;
+  const states = cluster.guests.map(shownState);
+  const down = states.filter((state) => state === "crashed" || state === "unknown").length;
+  const stopped = states.filter((state) => state === "stopped").length;
+  const ratio = ({ used, total }: Share) => t.totals.ratio(used, total);
   return (
-    <section className="kv-totals" aria-label={t.totals.title}>
-      <Tile name={t.guests} tab="guests" figure={guests.total}>
-        {t.totals.running(guests.used)}
-      </Tile>
-      {cluster.name === undefined ? (
-        <Tile name={t.nodes} tab="cluster" figure={nodes.total}>
+    <section className="kv-totals kv-answers" aria-label={t.totals.title}>
+      <Answer
+        tab="guests"
+        figure={ratio(guests)}
+        word={t.totals.running}
+        severity={down > 0 ? "error" : undefined}
+      >
+        {down > 0 ? t.totals.down(down) : stopped > 0 && t.totals.stopped(stopped)}
+      </Answer>
+      <Answer
+        tab="coverage"
+        figure={safe ? ratio(safe) : "–"}
+        word={t.totals.protected}
+        severity={safe?.severity}
+      >
+        {error && t.unknown}
+      </Answer>
+      <Answer
+        tab={cluster.name === undefined ? "cluster" : "nodes"}
+        figure={ratio(nodes)}
+        word={t.totals.online}
+        severity={nodes.used < nodes.total ? "error" : undefined}
+      >
+        {cluster.name === undefined ? (
           <span className="kv-link">{t.totals.formCluster}</span>
-        </Tile>
-      ) : (
-        <Tile name={t.nodes} tab="nodes" figure={nodes.total}>
-          {offline > 0 ? (
-            <span className="kv-bad">{t.totals.offline(offline)}</span>
-          ) : (
-            t.totals.online(nodes.used)
-          )}
-        </Tile>
-      )}
+        ) : (
+          <QuorumState quorum={quorum} />
+        )}
+      </Answer>
+    </section>
+  );
+}
+
+interface AnswerProps {
+  tab: Tab<"datacenter">;
+  figure: string;
+  word: string;
+  severity: string | undefined;
+  children: ReactNode;
+}
+
+function Answer({ tab, figure, word, severity, children }: AnswerProps) {
+  return (
+    <a href={hrefOf({ view: "datacenter", tab })}>
+      <span>
+        <strong data-severity={severity}>{figure}</strong> {word}
+      </span>{" "}
+      <small className="kv-quiet">{children}</small>
+    </a>
+  );
+}
+
+export function LoadTiles({ cluster }: { cluster: Cluster }) {
+  const { t, language } = useLanguage();
+  const { cpus, memory, storage } = totalsOf(cluster);
+  const ofBytes = ({ total }: Share) => t.totals.of(bytes(total, language));
+  return (
+    <section className="kv-totals" aria-label={t.totals.load}>
       <UsageTile name={t.totals.processors} tab="nodes" share={cpus} text={t.totals.cpus(cpus.total)} />
       <UsageTile name={t.fact.memory} tab="nodes" share={memory} text={ofBytes(memory)} />
       <UsageTile name={t.totals.storage} tab="storage" share={storage} text={ofBytes(storage)} />

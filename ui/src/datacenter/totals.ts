@@ -1,5 +1,6 @@
 /** Adds up the guests, processors, memory and storage of the cluster. Pure. */
 
+import type { Verdict } from "../api/verdicts";
 import { sharedStorages, type Cluster, type Storage } from "../tree/model";
 
 export interface Share {
@@ -41,6 +42,17 @@ export function totalsOf(cluster: Cluster): Totals {
     memory: sum(reports.map(({ mem = 0, maxmem = 0 }) => ({ used: mem, total: maxmem }))),
     storage: sum(storages.map(({ disk = 0, maxdisk = 0 }) => ({ used: disk, total: maxdisk }))),
   };
+}
+
+/** A template counts only if its backup is broken, as in `pvecm protection`. */
+export const isCounted = ({ template, level }: Verdict): boolean => !template || level === "broken";
+
+/** Returns the protected guests, of all guests. */
+export function protectionOf(verdicts: readonly Verdict[]): Share & { severity: string | undefined } {
+  const levels = verdicts.filter(isCounted).map(({ level }) => level);
+  const [used, total] = [levels.filter((level) => level === "fine").length, levels.length];
+  const severity = levels.includes("broken") ? "error" : used < total ? "warning" : "none";
+  return { used, total, severity: total > 0 ? severity : undefined };
 }
 
 const sum = (shares: Share[]): Share =>

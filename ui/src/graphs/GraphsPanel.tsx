@@ -8,11 +8,19 @@ import { Chart } from "./Chart";
 import { GRAPHS } from "./model";
 import "./graphs.css";
 
-/** `path` is the API path of the guest, node or storage. */
-export function GraphsPanel({ kind, path }: { kind: keyof typeof GRAPHS; path: SampledPath }) {
+interface Props {
+  kind: keyof typeof GRAPHS;
+  /** The API path of the guest, node or storage. */
+  path: SampledPath;
+  /** Whether to draw nothing yet. */
+  waits?: boolean;
+}
+
+export function GraphsPanel({ kind, path, waits = false }: Props) {
   const t = useText();
   const [timeframe, setTimeframe] = useState<Timeframe>("hour");
-  const { data, error } = useSamples(path, timeframe);
+  const { data: samples, error } = useSamples(path, timeframe);
+  const data = waits ? undefined : samples;
   const graphs = GRAPHS[kind];
   const hasValues = data?.some((sample) =>
     graphs.some(({ lines }) => lines.some((key) => typeof sample[key] === "number")),

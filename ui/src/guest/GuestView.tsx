@@ -4,7 +4,7 @@ import { useState, type ReactNode } from "react";
 import { Alert, Button } from "@patternfly/react-core";
 import { mayAskAddresses, tellsAddresses, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
-import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
+import { prefetchGuest, useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { guestPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
@@ -17,6 +17,7 @@ import { DeviceFacts } from "../hardware/DeviceFacts";
 import { useLanguage, useText, WordsFor } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
+import { useAfterPaint } from "../shell/afterPaint";
 import { laterView } from "../shell/later";
 import { ByteUsage, CpuUsage, Facts, Panel, type Fact } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
@@ -90,6 +91,7 @@ export function GuestView({ guest, cluster, tab = "summary" }: Props) {
 function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> }) {
   const t = useText();
   const reachable = !isOffline(cluster, listedGuest.node);
+  useState(() => reachable && prefetchGuest(listedGuest)); // once, and before the effects
   // During a failover, the guest's new node only knows a locked or stopped guest.
   const isLive = reachable && listedGuest.state !== "starting";
   const status = useGuestStatus(listedGuest, isLive);
@@ -173,8 +175,9 @@ interface SummaryProps {
 
 function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const emptyText = useEmptyTasksText(guest.node);
-  // The tasks take a request to every node. These must not delay the guest's own answers.
-  const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false, !config.isLoading);
+  // The graphs take long to draw, and the tasks take a request to every node.
+  const isPainted = useAfterPaint(!config.isLoading);
+  const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false, isPainted);
   const tasks = history?.slice(0, RECENT_TASKS);
   const t = useText();
   const Devices = isVm(guest) ? DeviceFacts : ContainerFacts;
@@ -187,7 +190,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
         <Protection guest={guest} cluster={cluster} />
       </div>
       {guest.state !== "template" && !isOffline(cluster, guest.node) && (
-        <Graphs kind="guest" path={guestPath(guest)} />
+        <Graphs waits={!isPainted} kind="guest" path={guestPath(guest)} />
       )}
       <Failures vmid={guest.vmid} />
       <div className="kv-columns">

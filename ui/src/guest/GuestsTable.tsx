@@ -91,10 +91,10 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
       columns={[
         [{ name: t.column.id, className: "kv-id" }, ({ vmid }) => String(vmid)],
         [t.column.name, ({ name }) => name],
-        [t.column.state, (guest) => t.state[shownState(guest)]],
+        [details ? wide(t.column.state) : t.column.state, (guest) => t.state[shownState(guest)]],
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
-        ...(details ? [[wide(t.guest.protection), protection] as const] : []),
+        ...(details ? [[t.guest.protection, protection] as const] : []),
         [wide(t.column.cpu), figure("cpu")],
         [wide(t.column.memory), figure("mem")],
         [wide(t.column.uptime), figure("uptime")],
@@ -118,7 +118,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
               <Tags guest={guest} />
               {details && <span className="kv-address">{details.addressOf(guest)}</span>}
             </th>
-            <td>
+            <td className={details && "kv-wide"}>
               <StateText state={shownState(guest)} text={t.state[shownState(guest)]} />
             </td>
             {showNode && (
@@ -128,7 +128,7 @@ export function GuestsTable({ guests, cluster, showNode = false, details }: Prop
             )}
             {hasPools && <td className="kv-wide">{guest.resource.pool}</td>}
             {details && (
-              <td className="kv-wide">
+              <td>
                 <Safeguards verdict={details.verdicts.get(guest.vmid)} nowMs={details.nowMs} />
               </td>
             )}

@@ -15,5 +15,6 @@ export function withTags(text: string, changes: ReadonlyMap<string, boolean>): s
 export function hueOf(tag: string): number {
   let hash = 0;
   for (let index = 0; index < tag.length; index += 1) hash = (hash * 33 + tag.charCodeAt(index)) % 1009;
-  return (hash % 12) * 30; // Closer hues can't be told apart.
+  // Red, amber and green stand for states. Closer hues can't be told apart.
+  return 180 + (hash % 5) * 30;
 }

@@ -4,9 +4,6 @@ import type { VerdictText } from "./verdict";
 
 export const deVerdict: VerdictText = {
   title: "Absicherung der Gäste",
-  gaps: (count, all) => `Lücken bei ${count} von ${all} Gästen`,
-  unknown: (count, all) => `Unbekannt bei ${count} von ${all} Gästen`,
-  noGaps: "Kein Gast hat eine Lücke",
   levels: { fine: "in Ordnung", note: "Hinweis", unknown: "unbekannt", gap: "Lücke", broken: "Problem" },
   parts: { backup: "Sicherung", replica: "Replikat", ha: "HA" },
   failure: "Bei Ausfall",
@@ -25,12 +22,14 @@ export const deVerdict: VerdictText = {
     "backup-failed": ({ age }) => `vor ${age} fehlgeschlagen`,
     "backup-unknown": ({ storage, node, cause }) =>
       `unbekannt${storage && ` auf ${storage}`}${node && ` (${node})`}: ${cause}`,
-    "backup-beside-disk": ({ cause }) => `auf demselben ${cause ? "Datenträger" : "Storage"} wie die Festplatten`,
+    "backup-beside-disk": ({ cause }) =>
+      `auf demselben ${cause ? "Datenträger" : "Storage"} wie die Festplatten`,
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,
     "backup-in-cluster": () => "keine Kopie außerhalb des Clusters, etwa auf einer USB-Platte",
-    "backup-test-failed": ({ age, storage }) => `vor ${age}${storage && `, auf ${storage}`}: Restore-Test fehlgeschlagen`,
+    "backup-test-failed": ({ age, storage }) =>
+      `vor ${age}${storage && `, auf ${storage}`}: Restore-Test fehlgeschlagen`,
     "backup-needless": () => "nicht nötig",
     "test-passed": ({ age }) => `Restore-Test vor ${age} bestanden`,
     "test-failed": ({ age }) => `Restore-Test vor ${age} fehlgeschlagen`,

@@ -31,7 +31,8 @@ const findings: Record<Finding["code"], (values: Values) => string> = {
   "backup-leaves-out": ({ names }) => `leaves out ${names}`,
   "backup-lacks": ({ names }) => `the newest lacks ${names}`,
   "backup-in-cluster": () => "no copy outside the cluster, such as on a USB disk",
-  "backup-test-failed": ({ age, storage }) => `${age} ago${storage && `, on ${storage}`}: restore test failed`,
+  "backup-test-failed": ({ age, storage }) =>
+    `${age} ago${storage && `, on ${storage}`}: restore test failed`,
   "backup-needless": () => "not needed",
   "test-passed": ({ age }) => `restore test passed ${age} ago`,
   "test-failed": ({ age }) => `restore test failed ${age} ago`,
@@ -83,9 +84,6 @@ const causes: Readonly<Partial<Record<string, string>>> = {
 
 export const enVerdict = {
   title: "Protection of each guest",
-  gaps: (count: number, all: number) => `Gaps in ${count} of ${all} guests`,
-  unknown: (count: number, all: number) => `Unknown for ${count} of ${all} guests`,
-  noGaps: "No guest has a gap",
   levels: { fine: "fine", note: "note", unknown: "unknown", gap: "gap", broken: "problem" },
   parts: { backup: "Backup", replica: "Replica", ha: "HA" },
   failure: "If its node fails",

@@ -8,6 +8,7 @@ import { useVerdicts, type Finding, type Level, type Verdict } from "../api/verd
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
+import { isCounted, protectionOf } from "../datacenter/totals";
 import { ReadFailure } from "../errors/Failure";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
@@ -54,12 +55,12 @@ const needsUser = ({ level }: { level: Level }): boolean => level === "gap" || l
 const remedyOf = ({ code }: Finding): string | undefined =>
   code === "backup-beside-disk" ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
 
-/** Returns a row for each guest but the templates. The worst level comes first, and then the most gaps. */
+/** Returns a row for each guest that counts. The worst level comes first, and then the most gaps. */
 function rowsOf(verdicts: readonly Verdict[], cluster: Cluster): Row[] {
   const byId = new Map(verdicts.map((verdict) => [verdict.vmid, verdict]));
   const rows = cluster.guests.flatMap((guest) => {
     const verdict = byId.get(guest.vmid);
-    if (verdict === undefined || guest.state === "template") return [];
+    if (verdict === undefined || !isCounted(verdict)) return [];
     const gaps = [...verdict.backup, ...verdict.replica, ...verdict.ha].filter(needsUser).length;
     return [{ guest, verdict, rank: rankOf([verdict]), gaps }];
   });
@@ -72,9 +73,7 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
   const textOf = useFindingText(nowMs);
   const may = useRights();
   const { begin } = useGuestActions();
-  const open = rows.filter(({ verdict }) => needsUser(verdict)).length;
-  const unknown = rows.filter(({ verdict }) => verdict.level === "unknown").length;
-  const total = [open > 0 && v.gaps(open, rows.length), unknown > 0 && v.unknown(unknown, rows.length)];
+  const { used, total } = protectionOf(rows.map(({ verdict }) => verdict));
   const columns: [string, Part][] = [[v.parts.backup, "backup"]];
   if (cluster.nodes.length > 1) columns.push([v.parts.replica, "replica"], [v.failure, "ha"]);
   if (rows.length === 0)
@@ -86,7 +85,7 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
   return (
     <Panel
       title={v.title}
-      aside={<span className="kv-quiet">{total.filter(Boolean).join(" · ") || v.noGaps}</span>}
+      aside={<span className="kv-quiet">{`${t.totals.ratio(used, total)} ${t.totals.protected}`}</span>}
     >
       <SortedTable
         rows={rows}
@@ -111,7 +110,13 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
               </th>
               {columns.map(([name, part]) => (
                 <td key={name} data-label={name}>
-                  <Findings findings={findingsOf(verdict, part)} nowMs={nowMs} linkOf={remedyOf} />
+                  <Findings
+                    findings={findingsOf(verdict, part).filter(
+                      ({ level }, index) => index === 0 || level !== "note",
+                    )}
+                    nowMs={nowMs}
+                    linkOf={remedyOf}
+                  />
                 </td>
               ))}
               <td className="kv-acts">

@@ -1,5 +1,6 @@
 /** Shows the findings of the server's verdict about a guest. The page judges nothing itself. */
 
+import type { ReactNode } from "react";
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
@@ -20,14 +21,21 @@ const MARKS = {
   broken: ["error", <ExclamationCircleIcon />],
 } as const;
 const LOOKS: Partial<Record<Level, string>> = { note: "kv-quiet", broken: "kv-bad" };
-/** The findings that only say that a guest does without a replica or HA. */
-const ABSENT = new Set<Finding["code"]>(["replica-none", "replica-needless", "ha-none"]);
+/** The findings that only say that a guest does without something that it does not need. */
+const ABSENT = new Set<Finding["code"]>([
+  "replica-none",
+  "replica-needless",
+  "ha-needless",
+  "backup-needless",
+]);
 
 export type Part = "backup" | "replica" | "ha";
 
 /** Returns the findings of one part. The restore test belongs to the backup. */
 export const findingsOf = (verdict: Verdict, part: Part): readonly Finding[] =>
-  part === "backup" && verdict.test ? [...verdict.backup, verdict.test] : verdict[part];
+  part === "backup" && verdict.test && verdict.backup[0]?.code !== "backup-test-failed"
+    ? [...verdict.backup, verdict.test]
+    : verdict[part];
 
 /** Returns a number that sorts by the worst level. A note counts as fine. */
 export const rankOf = (findings: readonly { level: Level }[]): number =>
@@ -39,7 +47,17 @@ export const worstOf = (findings: readonly Finding[]): Level => LEVELS[rankOf(fi
 export function useFindingText(nowMs: number): (finding: Finding) => string {
   const { t, language } = useLanguage();
   const v = useVerdictText();
-  return ({ code, time, storage = "", node = "", names = [], cause = "", percent = 0, reason = "" }) => {
+  return ({
+    code,
+    time,
+    places,
+    storage = "",
+    node = "",
+    names = [],
+    cause = "",
+    percent = 0,
+    reason = "",
+  }) => {
     const causes: Readonly<Partial<Record<string, string>>> = code.startsWith("ha-")
       ? t.ha.outlook.causes
       : v.causes;
@@ -48,7 +66,7 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
       since: time !== undefined && code === "replica-alone" ? moment(time, language, new Date(nowMs)) : "",
       cause: causes[cause] ?? cause,
       names: names.join(", "),
-      storage,
+      storage: places && code !== "backup-unknown" ? new Intl.ListFormat(language).format(places) : storage,
       node,
       percent,
       reason,
@@ -71,10 +89,12 @@ interface Props {
   nowMs: number;
   /** Returns the link to the view that has a finding's details, or that mends it. */
   linkOf?: (finding: Finding, index: number) => string | undefined;
+  /** Stands behind the first finding. */
+  action?: ReactNode;
 }
 
 /** Lists findings with their marks. */
-export function Findings({ findings, nowMs, linkOf }: Props) {
+export function Findings({ findings, nowMs, linkOf, action }: Props) {
   const textOf = useFindingText(nowMs);
   return (
     <ul className="kv-findings">
@@ -83,7 +103,10 @@ export function Findings({ findings, nowMs, linkOf }: Props) {
         return (
           <li key={index} className={LOOKS[finding.level]}>
             <Mark level={finding.level} />
-            {href === undefined ? textOf(finding) : <a href={href}>{textOf(finding)}</a>}
+            <span>
+              {href === undefined ? textOf(finding) : <a href={href}>{textOf(finding)}</a>}
+              {index === 0 && action}
+            </span>
           </li>
         );
       })}
@@ -91,7 +114,7 @@ export function Findings({ findings, nowMs, linkOf }: Props) {
   );
 }
 
-/** Shows a verdict in a table's cell: one mark for the backup, and for a replica and HA if they are set up. */
+/** Shows a verdict in a table's cell: a mark for each part that the guest has or needs. */
 export function Safeguards({ verdict, nowMs }: { verdict: Verdict | undefined; nowMs: number }) {
   const { parts } = useVerdictText();
   const textOf = useFindingText(nowMs);

@@ -64,6 +64,7 @@ function Jobs({ cluster }: { cluster: Cluster }) {
       {rows.length > 0 && (
         <SortedTable
           rows={rows}
+          look="kv-list kv-replicas"
           hasActions={false}
           columns={[
             [t.anyGuest, ({ guest }) => labelOf(guest)],

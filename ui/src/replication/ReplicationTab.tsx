@@ -107,6 +107,7 @@ function Jobs({ guest, cluster, refusal }: Props) {
       {jobs.data.length === 0 && <p className="kv-quiet">{t.replication.none}</p>}
       {jobs.data.length > 0 && (
         <Table
+          look="kv-list kv-replicas"
           columns={[t.replication.target, t.replication.newest, wide(t.replication.schedule), t.column.state]}
         >
           {jobs.data.map((row) => (

@@ -64,9 +64,9 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           columns={[
             [t.column.storage, ({ storage }) => storage],
             [t.column.state],
-            [wide(t.fact.room), ({ storage }) => usageOf(storage, cluster).used],
+            [t.fact.room, ({ storage }) => usageOf(storage, cluster).used],
             [wide(t.fact.kind), ({ type }) => type],
-            [t.storageEntries.place, locationOf],
+            [wide(t.storageEntries.place), locationOf],
             [wide(t.fact.content), ({ content }) => contentText(content, t.files.types)],
           ]}
         >
@@ -80,11 +80,11 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
                 <td>
                   <State entry={entry} cluster={cluster} />
                 </td>
-                <td className="kv-wide">
+                <td>
                   <ByteUsage name={t.fact.room} {...usageOf(entry.storage, cluster)} />
                 </td>
                 <td className="kv-wide">{entry.type}</td>
-                <td className="kv-mono kv-notes">{locationOf(entry)}</td>
+                <td className="kv-wide kv-mono kv-notes">{locationOf(entry)}</td>
                 <td className="kv-wide">{contentText(entry.content, t.files.types)}</td>
                 <td className="kv-acts">
                   {canEdit && (
