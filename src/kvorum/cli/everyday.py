@@ -19,7 +19,8 @@ _GUEST = {
     "clone": "copy it",
     "snapshot": "take a snapshot",
     "timeline": "list its earlier states, or go back",
-    "destroy": "delete it with its disks",
+    "extract": "get a file or a folder back",
+    "destroy": "delete a guest with its disks",
 }
 COMMANDS: Mapping[str, Mapping[str, str]] = {
     "qm": {"list": "list this node's VMs", "launch": "create a VM from an image", **_GUEST},
@@ -33,6 +34,9 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "status": "show the nodes and the quorum",
         "protection": "show how each guest is protected",
         "protect": "set up replicas, HA and backups",
+        "needs": "say that it needs no HA or backup",
+        "settings key": "print the key of the settings' backup",
+        "settings restore": "bring a lost cluster back",
         "token": "let another server join",
         "qdevice setup": "add a third vote to two nodes",
         "upgrade start": "update all nodes, one by one",
