@@ -53,6 +53,26 @@ SENTENCES = {
     "ha-unknown": "not known on this node now",
 }
 """The words for each code. A part in brackets is left out if the finding lacks its value."""
+HA_CAUSES = {
+    "alone": "no other node runs HA",
+    "rules": "its rules allow no other node",
+    "apart": "a rule keeps it apart from guests on the other nodes",
+    "memory": "no other node has enough free memory",
+    "replica": "no other node has a complete replica",
+    "too-old": "its replica is too old",
+    "fit": "the other nodes lack something that 'ha-manager outlook' names",
+    "unmanaged": "it is not under HA",
+    "ignored": "HA is set to ignore it",
+    "disabled": "it is disabled in HA",
+    "error": "HA gave up after an error",
+    "quorum": "the other nodes have no majority",
+    "daemons": "HA does not run",
+    "agents": "too few of the other nodes run HA",
+    "unprotected": "no watchdog protects it at the moment",
+    "disarmed": "HA is disarmed",
+    "frozen": "HA does not touch it at the moment",
+}
+"""Why a guest would stay off, for the brief verdict. The full one has the codes, for scripts."""
 
 
 def brief(rows: list[dict[str, Any]]) -> str:
@@ -92,11 +112,17 @@ def _faults(row: dict[str, Any]) -> str:
     is_told = row["backup"][0]["code"] == "backup-test-failed"
     parts = row | {"test": [row["test"]] if "test" in row and not is_told else []}
     return "".join(
-        f"\n  {title:<8} {sentence(finding)}"
+        f"\n  {title:<8} {sentence(_explained(finding))}"
         for key, title in _PARTS
         for finding in parts[key]
         if finding["level"] not in ("fine", "note")
     )
+
+
+def _explained(finding: dict[str, Any]) -> dict[str, Any]:
+    if finding["code"].startswith("ha-") and finding.get("cause") in HA_CAUSES:
+        return finding | {"cause": HA_CAUSES[finding["cause"]]}
+    return finding
 
 
 def _label(row: dict[str, Any]) -> str:
