@@ -30,12 +30,13 @@ class BackupReaders:
             self._lines.remove(line)
             self._publish()
 
-    def node_of(self, volume: VolumeId, *, only_busy: bool = False) -> str:
-        """Returns a node that reads a backup, or ""."""
-        others = self._store.published(KEY) if self._is_shared(volume.storage) else {}
+    def node_of(self, volume: VolumeId, holder: str = "", *, only_busy: bool = False) -> str:
+        """Returns a node that reads a backup, or "". A local one is on ``holder``, or else on this node."""
+        others = self._store.published(KEY)
         lines = {node: value.splitlines() for node, value in others.items()} | {self._store.node: self._lines}
         wanted = {_line(str(volume), True), _line(str(volume), only_busy)}
-        return next((node for node, marks in lines.items() if not wanted.isdisjoint(marks)), "")
+        nodes = list(lines) if self._is_shared(volume.storage) else [holder or self._store.node]
+        return next((node for node in nodes if not wanted.isdisjoint(lines.get(node, ()))), "")
 
     def _publish(self) -> None:
         self._store.keep_published(KEY, b"\n".join(sorted(set(self._lines))) or None)

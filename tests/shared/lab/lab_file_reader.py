@@ -58,6 +58,6 @@ def downloaded(lab: Lab, node: str, volume: str, path: str) -> dict[str, Any]:
     """Download from a backup through the node's pveproxy. Returns the ``size`` and the ``sha256``."""
     query = urlencode({"volume": volume, "filepath": base64.b64encode(path.encode())})
     address = f"/nodes/{node}/storage/{volume.partition(':')[0]}/file-restore/download?{query}"
-    login = urlencode({"username": "root@pam", "password": lab.password()})
+    login = urlencode({"username": "root@pam", "password": lab.password})
     done = lab.exec(node, ["python3", "-c", _DOWNLOAD, address], input=login, timeout_s=7200, check=True)
     return dict(json.loads(done.stdout))

@@ -97,7 +97,8 @@ class Copier:
         found = [each for part in await asyncio.gather(*map(held, sorted(places))) for each in part]
         sides = [[each for each in found if (each.place in own) == is_first] for is_first in (True, False)]
         for place, volume in retention.expired(sides, options.rules):
-            if place == first and volume.volid in in_use:
+            reader = self._storages.volumes.backup_readers.node_of(VolumeId.parse(volume.volid), place.node)
+            if reader or (place == first and volume.volid in in_use):
                 continue
             log.line(f"removing backup '{volume.volid}'" + f" on {place.node}" * (place.node != first.node))
             try:
