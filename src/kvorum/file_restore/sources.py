@@ -185,7 +185,9 @@ class _Copy(_Disks):
         receiver, id = self.ctx.service(Receiver), str(self.name.copy)
         stack.enter_context(receiver.replicas.holding(self.job, id, give_way))
         async with receiver.locks[self.job]:  # a run that is just ending may have let the point expire
-            await self.ctx.service(Recoveries).find(self.config.vmid, id)
+            copy = await self.ctx.service(Recoveries).find(self.config.vmid, id)
+        if copy.kind == "last-state" and not self.volumes.items() <= copy.volumes.items():
+            raise KvorumError(f"the copy '{id}' has just moved to other volumes; try again")
         return await super().open(stack, readers, give_way)
 
 
@@ -216,7 +218,7 @@ def _with_files(keys: Collection[str], config: GuestConfig) -> list[str]:
     order = [*re.split("[=;,]", config.settings.get("boot", "")), *sorted(keys)]
     if found := sorted(filter(_DATA_DISK.fullmatch, keys), key=order.index):
         return found
-    raise KvorumError("none of the VM's disks was saved at that time; choose another backup or snapshot")
+    raise KvorumError("no disk was saved at that time; choose another backup or snapshot")
 
 
 def _reader(

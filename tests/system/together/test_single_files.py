@@ -19,11 +19,13 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.core.recovery import DaemonLog
 from kvorum.file_restore import extraction, readers
 from kvorum.file_restore.reader.mounted import MountedTree
 from kvorum.file_restore.reader.protocol import OpenContainer
 from kvorum.file_restore.reader.server import Server
 from kvorum.interface import Identity, Streamed
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.server.peers import form_fields
 
 pytestmark = needs_mounts
@@ -133,6 +135,11 @@ async def test_a_failover_ends_a_download_and_leaves_a_last_state_to_read(nodes:
     await nodes.run_replication(100)
     (last,) = await ids(nodes, 100, "last-state")
     assert (await extracted(nodes, f"100:{last}", "/scsi0")).read_bytes()[64 << 10] == 7
+    with (
+        contextlib.closing(await download(nodes, "n1", "/scsi0", vmid=100, copy=last)),
+        pytest.raises(KvorumError, match="being read"),
+    ):
+        await nodes["n1"].service(LastStates).remove(100, DaemonLog(), insist=True)
 
 
 async def test_no_node_removes_a_backup_that_is_being_read(nodes: ThreeNodes) -> None:

@@ -668,6 +668,9 @@ class LastStates(Keeper):
 
         ``home`` is the primary's node at the time when the caller decided that the last state may go.
         """
+        if not await self._receiver.replicas.release(state.job):
+            label = self._manager.label(state.vmid)
+            raise ReplicationError(f"a copy of {label} is being read; try again afterwards")
         await self.secure(state.vmid)  # newer content of its volumes then has a claim of its own
         async with contextlib.AsyncExitStack() as locks:
             # After migrations, the volumes may belong to the replica of another job than ``state.job``.
