@@ -151,6 +151,10 @@ async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named
 
     await nodes["n3"].kill()
     assert (await nodes.call("GET", PATH))["unseen"] == [{"node": "n3", "reason": "offline"}]
+    monkeypatch.setattr(reader, "NODE_PATH", "/kvorum/nodes/{node}/unknown-to-an-older-release/{vmid}")
+    assert {"node": "n2", "storage": "local", "reason": "too-old"} in (await nodes.call("GET", PATH))[
+        "unseen"
+    ]
     monkeypatch.setattr(nodes["n1"].service(Storages), "content", hang)
     monkeypatch.setattr(reader, "ANSWER_S", 0.2)
     assert {"storage": "shared", "reason": "silent"} in (await nodes.call("GET", PATH))["unseen"]

@@ -136,7 +136,7 @@ class _Planner:
             call = self._restore(
                 home or self._node, {"vmid": self._vmid, "force": str(int(bool(home))), **power}
             )
-        first = "is shut down first, and " * runs
+        first = f"is {'stopped' if 'snapshot' in entry else 'shut down'} first, and " * runs
         then = "runs" if start == "1" or entry.get("memory") else "is off"
         loss = loss if home else f"It is created again on {self._node}."
         return Plan(

@@ -65,8 +65,6 @@ class Unseen(msgspec.Struct, frozen=True, kw_only=True):
     node: str | None = None
     storage: str | None = None
     reason: Literal["offline", "silent", "too-old"]
-    recorded: str | None = None
-    """The names of the replicas and last states that the node had when it last answered."""
 
 
 class Timeline(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,8 +164,7 @@ def joined(entries: Sequence[Entry]) -> list[Entry]:
 def unseen_nodes(rows: Iterable[CopyRow], online: Iterable[str]) -> list[Unseen]:
     """Returns the nodes whose copies are unknown."""
     return [
-        Unseen(node=row["node"], reason="silent" if row["node"] in online else "offline",
-               recorded=row.get("recorded"))
+        Unseen(node=row["node"], reason="silent" if row["node"] in online else "offline")
         for row in rows if row["kind"] == "unknown"
     ]  # fmt: skip
 

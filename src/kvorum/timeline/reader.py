@@ -19,6 +19,8 @@ from kvorum.timeline.model import Entry, Place, Timeline, Unseen
 NODE_PATH = "/kvorum/nodes/{node}/timeline/{vmid}/backups"
 ANSWER_S = 12.0
 """A little more than a storage has for its listing, and a node for its copies."""
+DOWN_S = 3.0
+"""The time for a storage that has failed its last check. It may have recovered since."""
 STORAGE_PRIVILEGES = ("Datastore.Audit", "Datastore.AllocateSpace")
 
 
@@ -27,9 +29,9 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     registry = Registry(ctx.store)
     file, home = registry.find_file(vmid), registry.owner(vmid) or ""
     config = parse_config(vmid, file.text, file.path) if file is not None else None
-    places, skipped = _storages(ctx, home) if with_backups else ([], [])
+    places, skipped = _storages(ctx, home) if with_backups else ({}, [])
     rows, answers = await asyncio.gather(
-        _copies(ctx, vmid), asyncio.gather(*(_ask(ctx, vmid, place) for place in places))
+        _copies(ctx, vmid), asyncio.gather(*(_ask(ctx, vmid, *each) for each in places.items()))
     )
     found = [
         (place, volume)
@@ -78,9 +80,9 @@ async def _copies(ctx: Context, vmid: int) -> list[CopyRow]:
         return [{"kind": "unknown", "node": node} for node in sorted(ctx.store.membership.nodes)]
 
 
-def _storages(ctx: Context, home: str) -> tuple[list[Place], list[Unseen]]:
-    """Returns the storages to ask, and those that are known not to answer. One node lists a shared one."""
-    store, places, unseen = ctx.store, [], []
+def _storages(ctx: Context, home: str) -> tuple[dict[Place, float], list[Unseen]]:
+    """Returns the storages to ask, with their deadlines in seconds, and those without an online node."""
+    store, places, unseen = ctx.store, {}, []
     records, online = statistics.read_records(store), {store.node, *store.membership.online}
     down = {(node, each.storage) for node in records for each in records[node] if not each.available}
     nodes = sorted({store.node, *store.membership.nodes}, key=lambda n: (n != store.node, n != home, n))
@@ -90,19 +92,19 @@ def _storages(ctx: Context, home: str) -> tuple[list[Place], list[Unseen]]:
         if "backup" not in entry.content or not is_visible or not having:
             continue
         for group in [having] if entry.shared else [[node] for node in having]:
-            up = [node for node in group if node in online and (node, entry.id) not in down]
-            place = Place(node=(up or group)[0], storage=entry.id, shared=entry.shared or None)
-            if up:
-                places.append(place)
+            node = min(group, key=lambda each: (each not in online, (each, entry.id) in down))
+            place = Place(node=node, storage=entry.id, shared=entry.shared or None)
+            if node in online:
+                places[place] = DOWN_S if (node, entry.id) in down else ANSWER_S
             else:
                 unseen.append(_silent(place))
     return places, unseen
 
 
-async def _ask(ctx: Context, vmid: int, place: Place) -> list[Volume] | Unseen:
+async def _ask(ctx: Context, vmid: int, place: Place, deadline_s: float) -> list[Volume] | Unseen:
     assert place.storage is not None
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(deadline_s):
             if place.node == ctx.store.node:
                 return await backups_here(ctx, vmid, place.storage)
             path = NODE_PATH.format(node=place.node, vmid=vmid)

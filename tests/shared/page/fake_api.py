@@ -32,6 +32,7 @@ import fake_rolling
 import fake_selftest
 import fake_setup
 import fake_storage
+import fake_timeline
 import fake_updates
 import fake_verdicts
 import fake_vms
@@ -251,6 +252,7 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{kvorum_node}/replication/{{id}}/{{kind:rollback}}", fake_replication.begin)
     app.router.add_post(f"{api}/kvorum/copies/{{vmid}}/{{kind:clone|recover}}", fake_replication.begin)
     app.router.add_delete(f"{api}/kvorum/copies/{{vmid}}", fake_replication.delete_copy)
+    fake_timeline.add_routes(app, api)
     app.router.add_post(f"{api}/cluster/ha/resources", fake_ha.add)
     app.router.add_post(f"{api}/kvorum/cluster/ha/fence-confirm", fake_ha.confirm_off)
     app.router.add_put(f"{api}/cluster/ha/resources/{{sid}}", fake_ha.change)

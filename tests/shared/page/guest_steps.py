@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from page_steps import go_to
-from playwright.sync_api import Page
+from playwright.sync_api import Locator, Page
 
 
 def visit(page: Page, route: str) -> None:
@@ -32,6 +32,12 @@ def choose(page: Page, part: str, item: str) -> None:
     """Chooses an item from the menu of a hardware part."""
     page.get_by_role("button", name=f"Actions for {part}").click()
     page.get_by_role("menuitem", name=item).click()
+
+
+def act(entry: Locator, item: str) -> None:
+    """Chooses an item from the menu of a row in the timeline."""
+    entry.get_by_role("button", name="Actions for").click()
+    entry.page.get_by_role("menuitem", name=item, exact=True).click()
 
 
 def add(page: Page, item: str) -> None:

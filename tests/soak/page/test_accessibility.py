@@ -93,7 +93,7 @@ def test_every_view(audit: Audit) -> None:
     for view in every_view(audit.page):
         audit.check(view, "#main" if views else "html")
         views.append(view)
-    assert {"#/datacenter/certificates", "#/node/pve/network", "#/guest/100/backup"} <= set(views)
+    assert {"#/datacenter/certificates", "#/node/pve/network", "#/guest/100/timeline"} <= set(views)
     assert {"#/guest/130/resources", "#/guest/130/network"} <= set(views)
 
 

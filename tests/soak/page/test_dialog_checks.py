@@ -83,7 +83,7 @@ def test_a_vm_gets_ha_and_a_group_by_clicks_and_migrates_only_within_it(page: Pa
 
 
 @pytest.mark.parametrize(("vmid", "is_deleted"), [(300, True), (100, False)])
-def test_a_storage_restores_a_deleted_vm_but_never_over_a_running_one(
+def test_a_storage_restores_a_deleted_vm_and_a_running_one_under_a_free_id(
     page: Page, server: Any, vmid: int, is_deleted: bool
 ) -> None:
     volume = f"local:backup/vzdump-qemu-{vmid}-2026_03_13-21_00_04.vma.zst"
@@ -93,8 +93,7 @@ def test_a_storage_restores_a_deleted_vm_but_never_over_a_running_one(
     page.get_by_role("button", name="Restore vzdump").click()
     dialog = page.get_by_role("dialog")
     if not is_deleted:
-        expect(dialog).to_contain_text("100 web is running")
-        expect(dialog.get_by_role("button", name="Restore")).to_be_disabled()
+        expect(dialog.get_by_role("button", name="Shut down and restore")).to_be_enabled()
         dialog.get_by_label("VM ID").fill("101")
         expect(dialog).to_contain_text("Another VM has this ID")
         dialog.get_by_label("VM ID").fill("300")

@@ -102,7 +102,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     dialog.get_by_role("button", name="Deaktivieren").click()
     dialog.wait_for(state="detached")
     sync_api.expect(warnings).to_have_count(0)
-    visit(german, "100/snapshots")
+    visit(german, "100/timeline")
     says(german.locator(".kv-head .kv-state"), "läuft")
     main.get_by_role("button", name="Snapshot erstellen").click()
     dialog.locator("#vmstate").uncheck()  # the QEMU of Debian 12 can't save the memory

@@ -28,7 +28,13 @@ def test_the_selected_tab_is_in_sight(open_page: Any, logged_in: Any, width: int
 
 ROUTES = ["datacenter/notifications", "datacenter/storage", "datacenter/backups", "datacenter/guests"]
 ROUTES += ["datacenter/nodes", "datacenter/replication", "node/pve", "node/pve/network", "node/pve/tasks"]
-ROUTES += ["datacenter/coverage", "guest/100", "guest/100/replication", "guest/100/backup", "guest/100/tasks"]
+ROUTES += [
+    "datacenter/coverage",
+    "guest/100",
+    "guest/100/replication",
+    "guest/100/timeline",
+    "guest/100/tasks",
+]
 ROUTES += ["datacenter/firewall", "guest/100/firewall"]
 BACKUP = {"volid": "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst", "content": "backup"}
 

@@ -93,7 +93,7 @@ def test_an_empty_list_does_not_claim_that_hidden_objects_are_absent(
     vm_user = logged_in(open_page())
     visit(vm_user, "guest/100")
     expect(vm_user.get_by_text("You have not started a task of this VM yet.")).to_be_visible()
-    visit(vm_user, "guest/100/backup")
+    visit(vm_user, "guest/100/timeline")
     expect(vm_user.get_by_text("You have no access to a storage with backups.")).to_be_visible()
     vm_user.get_by_role("button", name="Back up now").hover()
     expect(vm_user.get_by_role("tooltip")).to_contain_text("Datastore.AllocateSpace")
@@ -131,7 +131,7 @@ def test_a_user_who_may_not_create_guests_gets_an_explanation(auditor: Page) -> 
 
 @pytest.mark.parametrize(
     "route",
-    [f"guest/100/{tab}" for tab in ("hardware", "cloudinit", "options", "snapshots")] + ["node/pve/network"],
+    [f"guest/100/{tab}" for tab in ("hardware", "cloudinit", "options", "timeline")] + ["node/pve/network"],
 )
 def test_an_auditor_changes_nothing_in_any_tab(auditor: Page, server: Any, route: str) -> None:
     server.world.details_of(100, server.world.guests[100]).snapshot("before", "", False)

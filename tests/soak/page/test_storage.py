@@ -157,7 +157,7 @@ def test_a_backup_shows_its_notes_its_protection_and_its_last_test(
     page.reload()
     backup = content.get_by_role("row", name=name)
     expect(backup).to_contain_text("before the upgrade · Pinned · Restore test: Failed 2")
-    expect(backup.get_by_role("button")).to_have_text(["Restore"])
+    expect(backup.get_by_role("button")).to_have_text(["Restore", "Browse files"])
 
 
 def test_a_read_only_user_is_offered_no_actions(open_page: Any, logged_in: Any, server: Any) -> None:

@@ -13,7 +13,7 @@ from playwright.sync_api import Page, Route, expect
 pytestmark = pytest.mark.timeout(90)
 SCRIPT = re.compile(r"/assets/.*\.js$")
 VIEWS = [
-    *(f"guest/100/{tab}" for tab in ("console", "hardware", "cloudinit", "options", "snapshots")),
+    *(f"guest/100/{tab}" for tab in ("console", "hardware", "cloudinit", "options", "timeline")),
     "datacenter/cluster",
     "datacenter/ha",
     "node/pve/network",

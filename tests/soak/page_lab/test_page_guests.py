@@ -81,8 +81,8 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     config = cluster.run_ok("n2", "qm", "config", VMID)
     assert "cores: 3" in config and "scsi1: local:" in config
 
-    click_tab(page, "Snapshots")
-    expect(page.get_by_text("There is no snapshot yet.")).to_be_visible()
+    click_tab(page, "Timeline")
+    expect(page.get_by_text("There is no earlier state yet.")).to_be_visible()
     page.get_by_role("button", name="Take snapshot").click()
     page.locator("#snapname").fill("before")
     page.get_by_label("With memory").uncheck()

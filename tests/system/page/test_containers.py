@@ -43,7 +43,7 @@ def test_the_log_grows(page: Page, server: Any) -> None:
 
 def test_a_container_has_its_own_tabs_and_actions(page: Page, server: Any) -> None:
     page.get_by_role("treeitem", name="dns").click()
-    tabs = ["Summary", "Console", "Log", "Resources", "Network", "Options", "Snapshots", "Backup",
+    tabs = ["Summary", "Console", "Log", "Resources", "Network", "Options", "Timeline",
             "Replication", "Firewall", "Tasks"]  # fmt: skip
     expect(page.locator(".kv-tabs").get_by_role("tab")).to_have_text(tabs)
     expect(page.get_by_role("region", name="Status")).to_contain_text("192.0.2.130")
@@ -105,7 +105,7 @@ def more(page: Page, item: str) -> None:
 def test_a_container_gets_snapshots_a_backup_and_a_clone(page: Page, server: Any) -> None:
     server.world.details[130].settings |= MOUNTS
     dialog = page.get_by_role("dialog")
-    visit(page, "130/snapshots")
+    visit(page, "130/timeline")
     page.get_by_role("button", name="Take snapshot").click()
     expect(dialog).to_contain_text(BOUND)
     expect(dialog.get_by_role("button", name="rootfs")).to_be_disabled()
@@ -113,7 +113,6 @@ def test_a_container_gets_snapshots_a_backup_and_a_clone(page: Page, server: Any
     assert save(page, server, "Take snapshot") == {"snapname": "before"}
     assert last_request(server)[1] == f"{PATH}/snapshot"
     expect(row(page, "before")).to_be_visible()
-    click_tab(page, "Backup")
     page.get_by_role("button", name="Back up now").click()
     expect(dialog).to_contain_text(BOUND)
     expect(dialog).to_contain_text("The volume mp1 (/cache) is in no backup.")

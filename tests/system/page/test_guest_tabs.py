@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_guests import COLOUR, HEIGHT, WIDTH
-from guest_steps import add, choose, details, last_request, row, visit, wait_until
+from guest_steps import act, add, choose, details, last_request, row, visit, wait_until
 from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
@@ -250,7 +250,7 @@ class TestOptions:
 
 class TestSnapshots:
     def test_a_snapshot_is_taken_described_rolled_back_and_deleted(self, page: Page, server: Any) -> None:
-        visit(page, "100/snapshots")
+        visit(page, "100/timeline")
         page.get_by_role("button", name="Take snapshot").click()
         page.locator("#snapname").fill("1st")
         expect(page.locator("#snapname-help")).to_contain_text("A letter")
@@ -260,19 +260,19 @@ class TestSnapshots:
         expect(row(page, "before")).to_contain_text("clean")
         form = {"snapname": "before", "description": "clean", "vmstate": "1"}
         assert ("POST", "/nodes/pve/qemu/100/snapshot", form) in server.world.requests
-        page.get_by_role("button", name="Edit before").click()
+        act(row(page, "before"), "Edit description")
         page.locator("#description").fill("very clean")
         press(page, "OK")
         expect(row(page, "before")).to_contain_text("very clean")
-        page.get_by_role("button", name="Roll back to before").click()
-        press(page, "Roll back")
-        page.get_by_role("button", name="Delete before").click()
+        page.get_by_role("button", name="Go back: Snapshot before").click()
+        press(page, "Go back")
+        act(row(page, "before"), "Delete")
         press(page, "Delete")
-        expect(page.get_by_text("There is no snapshot yet.")).to_be_visible()
+        expect(page.get_by_text("There is no earlier state yet.")).to_be_visible()
 
     def test_a_disk_without_snapshots_is_converted_first(self, page: Page, server: Any) -> None:
         details(server).settings["scsi0"] = "shared:100/vm-100-disk-0.raw,size=8G"
-        visit(page, "100/snapshots")
+        visit(page, "100/timeline")
         page.get_by_role("button", name="Take snapshot").click()
         press(page, "Convert scsi0")
         expect(page.get_by_role("dialog")).to_have_count(0)
@@ -281,7 +281,7 @@ class TestSnapshots:
 
     def test_a_duplicate_name_is_reported_at_its_field(self, page: Page, server: Any) -> None:
         details(server).snapshot("before", "", False)
-        visit(page, "100/snapshots")
+        visit(page, "100/timeline")
         page.get_by_role("button", name="Take snapshot").click()
         page.locator("#snapname").fill("before")
         press(page, "Take snapshot")
@@ -322,8 +322,8 @@ class TestLifecycle:
 
 class TestBackup:
     def test_a_backup_is_made_protected_restored_and_deleted(self, page: Page, server: Any) -> None:
-        visit(page, "100/backup")
-        expect(page.get_by_text("There is no backup of this VM yet.")).to_be_visible()
+        visit(page, "100/timeline")
+        expect(page.get_by_text("There is no earlier state yet.")).to_be_visible()
         page.get_by_role("button", name="Back up now").click()
         page.get_by_label("Notes").fill("before the upgrade")
         press(page, "Back up now")
@@ -335,18 +335,21 @@ class TestBackup:
             "/nodes/pve/vzdump",
             {**form, "notes-template": "before the upgrade"},
         )
-        backup.get_by_role("button", name="Pin the backup").click()
-        expect(backup.get_by_role("button", name="Delete")).to_have_count(0)
-        backup.get_by_role("button", name="Unpin").click()
+        act(backup, "Pin")
+        expect(backup).to_contain_text("Pinned")
+        backup.get_by_role("button", name="Actions for").click()
+        items = page.get_by_role("menuitem")
+        expect(items).to_have_text(["Go back", "Open as a clone", "Browse files", "Test", "Unpin"])
+        items.last.click()
+        expect(backup).not_to_contain_text("Pinned")
 
-        expect(backup).to_contain_text("None yet")
-        backup.get_by_role("button", name="Test").click()
+        act(backup, "Test")
         expect(backup).to_contain_text("Passed")
         assert last_request(server)[1] == "/kvorum/nodes/pve/restore-test"
 
-        backup.get_by_role("button", name="Restore").click()
+        backup.get_by_role("button", name="Go back").click()
         expect(page.get_by_role("dialog")).to_contain_text("100 web gets the settings and disks")
-        expect(page.get_by_role("dialog")).to_contain_text("The VM must be off")
+        expect(page.get_by_role("dialog")).to_contain_text("Shut down and restore")
         page.get_by_label("VM ID").fill("950")
         expect(page.get_by_role("dialog")).to_contain_text("This VM does not change")
         press(page, "Restore")
@@ -354,9 +357,9 @@ class TestBackup:
         assert last_request(server)[:2] == ("POST", "/nodes/pve/qemu")
         assert (last_request(server)[2]["vmid"], last_request(server)[2]["unique"]) == ("950", "1")
 
-        backup.get_by_role("button", name="Delete").click()
+        act(backup, "Delete")
         press(page, "Delete")
-        expect(page.get_by_text("There is no backup of this VM yet.")).to_be_visible()
+        expect(page.get_by_text("There is no earlier state yet.")).to_be_visible()
 
     def test_another_vms_backup_overwrites_a_vm_only_after_its_id_is_typed(
         self, page: Page, server: Any
@@ -364,8 +367,8 @@ class TestBackup:
         volume = "local:backup/vzdump-qemu-102-2026_03_13-21_00_04.vma.zst"
         stored = {"volid": volume, "content": "backup", "vmid": 102, "ctime": 1_773_435_604, "size": 1}
         server.world.backups_elsewhere = {"pve2": [stored | {"earlier": 1}], "pve3": []}
-        visit(page, "102/backup")
-        row(page, "Belongs to another VM").get_by_role("button", name="Restore").click()
+        visit(page, "102/timeline")
+        act(row(page, "Belongs to another VM"), "Open as a clone")
         dialog = page.get_by_role("dialog")
         expect(dialog.get_by_label("VM ID")).to_have_value("103")
         expect(dialog).to_contain_text("This is not a backup of 102 mail")
@@ -384,10 +387,10 @@ class TestBackup:
         stored = {"volid": volume, "content": "backup", "vmid": 100, "ctime": 1_773_435_604, "size": 1}
         server.world.backups_elsewhere = {"pve2": [stored], "pve3": []}
         server.world.online.discard("pve3")
-        visit(page, "100/backup")
-        expect(page.get_by_text("No answer from: local on pve3")).to_be_visible()
+        visit(page, "100/timeline")
+        expect(page.get_by_text("No answer from pve3")).to_be_visible()
         backup = row(page, "local on pve2")
-        backup.get_by_role("button", name="Restore").click()
+        backup.get_by_role("button", name="Go back").click()
         expect(page.get_by_role("dialog")).to_contain_text("If only pve2 has the backup, it sends it to pve")
         page.get_by_label("VM ID").fill("950")
         expect(page.get_by_role("dialog").get_by_label("Node")).to_have_value("pve2")
@@ -449,7 +452,7 @@ def choose_from_more(page: Page, item: str) -> None:
     page.get_by_role("menuitem", name=item).click()
 
 
-@pytest.mark.parametrize("tab", ["console", "hardware", "options", "snapshots", "backup", "replication"])
+@pytest.mark.parametrize("tab", ["console", "hardware", "options", "timeline", "replication"])
 def test_on_a_phone_nothing_is_wider_than_the_screen(
     open_page: Any, logged_in: Any, server: Any, tab: str
 ) -> None:

@@ -52,7 +52,7 @@ def test_a_single_node_shows_of_a_cluster_only_what_is_configured(page: Page, se
     expect(main.get_by_role("columnheader", name="Uptime")).to_be_visible()
     expect(main).not_to_contain_text("Votes")
     visit(page, "100")
-    expect(tabs.filter(has_text="Snapshots")).to_be_visible()
+    expect(tabs.filter(has_text="Timeline")).to_be_visible()
     expect(main.get_by_text(re.compile("^(Migrate|Replication)"))).to_have_count(0)
     open_section(page, "Protection")
     expect(tabs).to_have_text(["Summary", "Backup"])
@@ -67,9 +67,10 @@ def test_help_follows_the_view_and_the_type_of_guest(page: Page, server: Any) ->
     add_container(server.world)
     link = page.get_by_role("link", name="Help")
     expect(link).to_have_attribute("href", "manual/page.html")
-    for route, href in (("100/backup", "back-up-a-vm"), ("130/backup", "back-up-a-container")):
-        visit(page, route)
-        expect(link).to_have_attribute("href", f"manual/backup.html#{href}")
+    for former_tab in ("100/backup", "130/snapshots"):
+        visit(page, former_tab)
+        expect(page.get_by_role("region", name="Timeline")).to_be_visible()
+        expect(link).to_have_attribute("href", "manual/restore.html")
 
 
 def test_a_guests_summary_asks_all_nodes_for_tasks_only_after_it_has_its_settings(page: Page) -> None:

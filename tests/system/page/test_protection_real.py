@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 import served_cluster
-from guest_steps import visit
+from guest_steps import act, visit
 from page_steps import open_section, press
 from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
@@ -80,14 +80,14 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
     cluster.run(until(lambda: nodes.runs_on(101) == "n2" and nodes.runs_on(100)))
     assert (nodes.read(100), nodes.read(101)) == (100, 101)
     cluster.run(nodes["n3"].boot())
-    visit(root, "101/replication")
-    last_state = root.get_by_role("region", name="Copies").get_by_role("row", name="Before a failover")
-    last_state.get_by_role("button", name="Clone").click()
+    visit(root, "101/timeline")
+    last_state = root.get_by_role("region", name="Timeline").get_by_role("row", name="Before a failover")
+    act(last_state, "Open as a clone")
     press(root, "Clone")
     cluster.run(until(lambda: nodes.runs_on(102) == "n3"))
     assert nodes.read(102) == 101
     root.keyboard.press("Escape")
-    last_state.get_by_role("button", name="Delete").click()
+    act(last_state, "Delete")
     press(root, "Delete")
     expect(last_state).to_have_count(0, timeout=LONG_MS)
     visit(root, "100")
@@ -144,12 +144,12 @@ def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(
     cluster.run(nodes.run("POST", f"{nodes.vm(102)}/migrate", {"target": "n1"}))
     cluster.run(until(lambda: nodes.node_of(102) == "n1" and nodes.ha_state(102) == "stopped"))
     before = disk()
-    visit(root, "102/backup")
+    visit(root, "102/timeline")
     root.reload()
     root.get_by_role("button", name="Back up now").click()
     expect(dialog.get_by_label("Storage")).to_have_value("shared")
     press(root, "Cancel")
-    root.get_by_role("row", name="local on n3").get_by_role("button", name="Restore").click()
+    root.get_by_role("row", name="local on n3").get_by_role("button", name="Go back").click()
     press(root, "Restore")
     expect(dialog).to_have_count(0, timeout=LONG_MS)
     (restore,) = cluster.run(nodes.tasks("n1", "qmrestore"))

@@ -6,8 +6,7 @@ import type { StorageRow, VolumeRow } from "./guest";
 import { callAndRefresh, refreshAll } from "./live";
 import { nodePath } from "./paths";
 
-const POLL_MS = 15_000;
-const ALL_POLL_MS = 60_000;
+const POLL_MS = 60_000;
 
 /** A storage, and the node through which the page reads it. */
 export interface BackupLocation {
@@ -34,14 +33,14 @@ export const takesBackups = (storages: readonly StorageRow[]): readonly string[]
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
 /**
- * Returns the backups on the given storages: those of one guest, or of all.
+ * Returns the backups on the given storages.
  * If one storage does not answer, the others are still listed.
  */
-export const useBackups = (vmid: number | undefined, locations: readonly BackupLocation[]) =>
+export const useBackups = (locations: readonly BackupLocation[]) =>
   useQuery({
-    queryKey: ["backups", vmid, locations],
+    queryKey: ["backups", locations],
     queryFn: async (): Promise<Backups> => {
-      const answers = await Promise.allSettled(locations.map((location) => listBackups(vmid, location)));
+      const answers = await Promise.allSettled(locations.map((location) => listBackups(location)));
       const rows = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
       const byVolid = new Map<string, BackupRow>();
       // Several nodes may list the same file if a shared storage is not marked as shared. Keep the first row.
@@ -51,15 +50,12 @@ export const useBackups = (vmid: number | undefined, locations: readonly BackupL
         silent: locations.filter((_, index) => answers[index]?.status === "rejected"),
       };
     },
-    refetchInterval: vmid === undefined ? ALL_POLL_MS : POLL_MS,
+    refetchInterval: POLL_MS,
   });
 
-async function listBackups(
-  vmid: number | undefined,
-  { node, storage }: BackupLocation,
-): Promise<BackupRow[]> {
+async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow[]> {
   const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content` as const;
-  const rows = await call("GET", path, { content: "backup", vmid });
+  const rows = await call("GET", path, { content: "backup" });
   return rows.map((row) => ({ ...row, node }));
 }
 

@@ -107,6 +107,7 @@ describe("the data that a change makes stale", () => {
         ["config", 100],
         ["pending", 100],
         ["snapshots", 100],
+        ["timeline", 100],
         ["guest", 100],
         ["migrate", 100],
         ["cloudinit", 100],

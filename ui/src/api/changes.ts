@@ -93,13 +93,14 @@ const TASK_KEYS: KeyPrefix[] = [
   ["storages"],
   ["history"],
   ["backups"],
+  ["timeline"],
   ["replication"],
 ];
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
 const GUEST_FILE = /^nodes\/[^/]+\/(?:qemu-server|lxc)\/(\d+)\.conf$/;
 
 /** Data that comes from a guest's configuration file. */
-const GUEST_KEYS = ["config", "pending", "snapshots", "guest", "migrate", "cloudinit"];
+const GUEST_KEYS = ["config", "pending", "snapshots", "timeline", "guest", "migrate", "cloudinit"];
 /** Data that comes from other configuration files, by the file's path. */
 const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["corosync.conf", CLUSTER_KEYS],

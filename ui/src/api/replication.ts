@@ -66,13 +66,20 @@ export const recoverFrom = (
   vmid: number,
   { node, copy }: Pick<CopyRow, "node" | "copy">,
   areOff: boolean,
+  runs = false,
 ): Promise<string> =>
-  callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, { node, copy, "source-is-off": areOff ? 1 : 0 });
+  callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, {
+    node,
+    copy,
+    "source-is-off": areOff ? 1 : 0,
+    shutdown: runs ? 1 : undefined,
+  });
 
-/** Rolls the disks of a stopped guest on `node` back to a restore point of the job `id`. */
-export const rollBackTo = (node: string, id: string, { copy }: CopyRow): Promise<string> =>
+/** Rolls the disks of a guest on `node` back to a restore point of the job `id`. If it `runs`, it restarts. */
+export const rollBackTo = (node: string, id: string, { copy }: CopyRow, runs: boolean): Promise<string> =>
   call("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, {
     point: copy,
+    ...(runs ? { shutdown: 1, start: 1 } : {}),
   });
 
 export const cloneCopy = (vmid: number, { node, copy }: CopyRow, newid: string, start: boolean) =>

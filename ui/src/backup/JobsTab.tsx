@@ -177,7 +177,7 @@ function UncoveredGuests() {
     <Alert isInline variant="warning" title={texts.uncovered(guests.length)}>
       {guests.slice(0, MAX_LISTED).map(({ vmid, name = "" }) => (
         <div key={vmid}>
-          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{labelOf({ vmid, name })}</a>
+          <a href={hrefOf({ view: "guest", vmid, tab: "timeline" })}>{labelOf({ vmid, name })}</a>
         </div>
       ))}
       {guests.length > MAX_LISTED && <div>…</div>}

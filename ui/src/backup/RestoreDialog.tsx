@@ -1,24 +1,24 @@
 /** Restores a backup: over its guest, as a guest that no longer exists, or as a copy with another id. */
 
 import { useEffect, useState } from "react";
-import { Alert } from "@patternfly/react-core";
 import type { BackupRow } from "../api/backup";
-import { createGuest, nextId } from "../api/guest";
+import { createGuest, nextId, useSnapshots } from "../api/guest";
 import type { GuestType } from "../api/paths";
 import { useResources } from "../api/live";
-import { useGuestActions } from "../guest/GuestActions";
 import { StorageField } from "../hardware/drives";
 import { useLanguage, WordsFor } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
-import { Act } from "../shell/parts";
+import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest } from "../tree/model";
 
 interface Props {
-  row: BackupRow;
+  row: Pick<BackupRow, "node" | "volid" | "vmid" | "ctime" | "earlier">;
+  /** Whether to propose a free id. */
+  asClone?: boolean;
   /** All guests of the cluster. */
   guests: readonly Guest[];
   onClose: () => void;
@@ -33,20 +33,19 @@ export function RestoreDialog(props: Props) {
   );
 }
 
-function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
+function Restore({ row, guests, type, asClone = false, onClose }: Props & { type: GuestType }) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
-  const { begin } = useGuestActions();
   const original = guests.find((guest) => guest.vmid === row.vmid && guest.type === type);
   const holder = guests.find((guest) => guest.vmid === row.vmid);
   // A row that was listed while the id was free can't say that a new guest has taken it.
   const [wasFree] = useState(holder === undefined);
   const isOfAnother = holder !== undefined && (holder !== original || Boolean(row.earlier) || wasFree);
-  const needsNewId = row.vmid === undefined || isOfAnother;
+  const needsNewId = asClone || row.vmid === undefined || isOfAnother;
   const [typedId, setTypedId] = useState("");
   const [vmid, setVmid] = useState(needsNewId ? "" : String(row.vmid));
   const [storage, setStorage] = useState("");
-  const [start, setStart] = useState(false);
+  const [startChoice, setStart] = useState<boolean>();
   const { errors, attempt, ...state } = useAttempt("vmid", "storage", "start");
   const [chosenNode, setNode] = useState(row.node);
   const nodes = (useResources().data ?? [])
@@ -59,19 +58,26 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
   const replaced = existing === original ? existing : undefined;
   const node = replaced?.node ?? chosenNode;
   const isRunning = replaced?.state === "running" || replaced?.state === "paused";
+  const start = startChoice ?? isRunning;
   const isTaken = existing !== undefined && replaced === undefined;
   // A deleted VM comes back as itself, with its MAC addresses.
   const returns = existing === undefined && vmid === String(row.vmid);
   const needsTypedId = replaced !== undefined && isOfAnother;
+  const needsStorage = type === "lxc" && (original === undefined || isOfAnother);
   const isConfirmed = !needsTypedId || typedId === vmid;
   const submit = () =>
     attempt(async () => {
-      const identity = replaced ? { force: 1 } : returns ? {} : { unique: 1 };
+      const identity = replaced
+        ? { force: 1, shutdown: isRunning ? 1 : undefined }
+        : returns
+          ? {}
+          : { unique: 1 };
       const options = {
         vmid,
         ...(type === "lxc" ? { ostemplate: row.volid, restore: 1 } : { archive: row.volid }),
         "archive-node": node === row.node ? undefined : row.node,
         storage: storage || undefined,
+        onboot: asClone && !replaced ? 0 : undefined,
         start: start ? 1 : undefined,
       };
       follow(await createGuest(node, { ...options, ...identity }, type));
@@ -81,9 +87,9 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
     <Dialog
       title={t.backup.restoreOf(dateAndTime(row.ctime ?? 0, language))}
       attempt={state}
-      submit={t.backup.restore}
+      submit={isRunning ? t.backup.shutDownAndRestore : t.backup.restore}
       danger={replaced !== undefined}
-      ready={vmid !== "" && !isTaken && !isRunning && isConfirmed && (type === "qemu" || storage !== "")}
+      ready={vmid !== "" && !isTaken && isConfirmed && (!needsStorage || storage !== "")}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -106,6 +112,7 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
               ? t.backup.beside
               : t.backup.copy}
       </p>
+      {replaced && <LostSnapshots guest={replaced} />}
       {needsTypedId && (
         <Field
           id="typed"
@@ -128,31 +135,21 @@ function Restore({ row, guests, type, onClose }: Props & { type: GuestType }) {
         />
       )}
       {node !== row.node && <p>{t.backup.away(row.node, node)}</p>}
-      {isRunning && (
-        <Alert
-          isInline
-          variant="warning"
-          title={t.backup.running(labelOf(replaced))}
-          actionLinks={
-            <Act
-              name={t.guest.shutdown}
-              onClick={() => {
-                onClose();
-                begin(replaced, "shutdown");
-              }}
-            />
-          }
-        />
-      )}
       <StorageField
         node={node}
         content={type === "lxc" ? "rootdir" : "images"}
         value={storage}
-        emptyLabel={type === "lxc" ? undefined : t.backup.sameStorage}
+        emptyLabel={needsStorage ? undefined : t.backup.sameStorage}
         onChange={setStorage}
         error={errors.storage}
       />
       <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />
     </Dialog>
   );
+}
+
+function LostSnapshots({ guest }: { guest: Guest }) {
+  const { t } = useLanguage();
+  const count = (useSnapshots(guest).data ?? []).filter(({ name }) => name !== CURRENT).length;
+  return count > 0 && <p>{t.backup.losesSnapshots(count)}</p>;
 }

@@ -55,8 +55,7 @@ const DevicesTab = laterView(async () => (await import("../container/DevicesTab"
 const ContainerFacts = laterView(async () => (await import("../container/ContainerFacts")).ContainerFacts);
 const CloudInitTab = laterView(async () => (await import("../cloudinit/CloudInitTab")).default);
 const OptionsTab = laterView(async () => (await import("../options/OptionsTab")).default);
-const SnapshotsTab = laterView(async () => (await import("../snapshots/SnapshotsTab")).default);
-const BackupTab = laterView(async () => (await import("../backup/BackupTab")).default);
+const TimelineTab = laterView(async () => (await import("../timeline/TimelineTab")).default);
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
 const FirewallTab = laterView(async () => (await import("../firewall/FirewallTab")).GuestFirewall);
 const Recovery = laterView(async () => (await import("../replication/Recovery")).Recovery);
@@ -68,8 +67,7 @@ const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
   network: ["VM.Config.Network"],
   cloudinit: ["VM.Config.Cloudinit"],
   options: ["VM.Config.Options"],
-  snapshots: ["VM.Snapshot", "VM.Snapshot.Rollback"],
-  backup: ["VM.Backup"],
+  timeline: ["VM.Snapshot", "VM.Snapshot.Rollback", "VM.Backup", "VM.Replicate", "VM.Clone"],
   replication: ["VM.Replicate"],
   firewall: ["VM.Config.Network"],
 };
@@ -120,8 +118,7 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
     network: () => <DevicesTab key={tab} tab="network" guest={guest} refusal={refusal} />,
     cloudinit: () => <CloudInitTab guest={guest} refused={refusal("VM.Config.Cloudinit")} />,
     options: () => <OptionsTab guest={guest} refused={refusal("VM.Config.Options")} />,
-    snapshots: () => <SnapshotsTab guest={guest} refusal={refusal} />,
-    backup: () => <BackupTab guest={guest} nodes={cluster.nodes} refusal={refusal} />,
+    timeline: () => <TimelineTab guest={guest} cluster={cluster} refusal={refusal} />,
     replication: () => <ReplicationTab guest={guest} cluster={cluster} refusal={refusal} />,
     firewall: () => <FirewallTab guest={guest} cluster={cluster} refused={refusal("VM.Config.Network")} />,
     tasks: () => <TasksPanel scope={scope} emptyText={emptyText} />,

@@ -80,7 +80,8 @@ export function TemplateDialog({ guest, onClose }: Props) {
   );
 }
 
-export function CloneDialog({ guest, onClose }: Props) {
+/** `from` is the snapshot to propose. */
+export function CloneDialog({ guest, from = "", onClose }: Props & { from?: string }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const isTemplate = guest.state === "template";
@@ -90,7 +91,7 @@ export function CloneDialog({ guest, onClose }: Props) {
   const [fullChoice, setFullChoice] = useState<boolean>();
   // The default is derived on each render, because the list of guests may be updated after the dialog opens.
   const full = fullChoice ?? !isTemplate;
-  const [snapshot, setSnapshot] = useState("");
+  const [snapshot, setSnapshot] = useState(from);
   const [storage, setStorage] = useState("");
   const [target, setTarget] = useState(guest.node);
   const nodes = (useResources().data ?? [])

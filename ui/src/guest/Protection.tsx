@@ -45,7 +45,7 @@ export function Protection({ guest, cluster }: Props) {
     state !== "template" &&
     state !== "unknown" &&
     !isHibernated(guest);
-  const part = (name: Part, tab?: "backup" | "replication") => {
+  const part = (name: Part, tab?: "timeline" | "replication") => {
     const findings = data?.[0] ? findingsOf(data[0], name) : [];
     if (findings[0] === undefined) return undefined;
     const href = tab && hrefOf({ view: "guest", vmid, tab });
@@ -73,7 +73,7 @@ export function Protection({ guest, cluster }: Props) {
       ) : (
         <Facts
           facts={[
-            [v.parts.backup, part("backup", "backup")],
+            [v.parts.backup, part("backup", "timeline")],
             [v.parts.replica, part("replica", "replication")],
             [v.failure, part("ha")],
           ]}

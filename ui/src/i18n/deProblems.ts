@@ -281,9 +281,9 @@ export const deProblems: Shape<typeof enProblems> = {
     "replica-not-removed":
       "Knoten {target} kann das Replikat des Jobs {job} nicht entfernen: {reason}.|Beheben Sie die Ursache. Der Knoten versucht es dann von selbst erneut.",
     "replica-kept":
-      "{guest} fehlen möglicherweise Daten, die eine aufbewahrte Kopie auf {target} hat.|Die Liste der Kopien nennt den Grund. Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
+      "{guest} fehlen möglicherweise Daten, die eine aufbewahrte Kopie auf {target} hat.|Die Zeitleiste nennt den Grund. Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
     "replica-kept-space":
-      "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Kopien von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Kopien beim jeweiligen Gast unter Replikation.",
+      "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Kopien von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Kopien in der Zeitleiste des jeweiligen Gasts.",
     "replica-unannounced":
       "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":

@@ -181,25 +181,14 @@ export const deProtection: ProtectionText = {
       "Auf einem Knoten, der nur vom Netz getrennt ist, kann die VM noch laufen. Sie liefe dann doppelt.",
     createsAgain: (time) =>
       `Die VM wird neu angelegt, mit ihren Daten und Einstellungen vom ${time}. CD- und Cloud-init-Laufwerke bekommt sie nicht.`,
-    runs: "Die VM läuft. Fahren Sie sie zuerst herunter.",
+    runs: "Die VM wird vorher heruntergefahren und danach wieder gestartet.",
     stays: (node) => `VM auf ${node} lassen und nur die Disks zurücksetzen`,
     rollback: "Zurücksetzen",
     rollbackTitle: (name) => `${name} zurücksetzen?`,
     rollbackText: (time) =>
-      `Die Disks bekommen wieder den Stand ${time}, und die VM bleibt aus. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
+      `Die Disks bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
   },
   copies: {
-    title: "Kopien",
-    ofRemoved: (vmid) => `Kopien der gelöschten VM ${vmid}`,
-    none: "Kein erreichbarer Knoten hat eine Kopie dieser VM.",
-    unseen: (nodes) => `Keine Antwort von ${nodes}. Kopien, die dort liegen, fehlen in dieser Liste.`,
-    recorded: (node, names) => `Zuletzt hatte ${node} diese Kopien: ${names}.`,
-    time: "Stand",
-    node: "Knoten",
-    origin: "Herkunft",
-    space: "Größe",
-    now: "Jetzt",
-    offline: "antwortet nicht",
     origins: {
       primary: "Primärkopie: die Disks der VM",
       job: "Replikationsjob",
@@ -209,13 +198,7 @@ export const deProtection: ProtectionText = {
       left: "Auf dem Knoten zurückgeblieben",
     },
     lacks: (disks) => `Ohne ${disks}.`,
-    lacksSnapshots: "Es fehlen Snapshots.",
-    words: { start: "Davon starten", clone: "Klonen", delete: "Löschen" },
-    does: {
-      start: (node, time) => `Davon starten: Kopie auf ${node}, ${time}`,
-      clone: (node, time) => `Klonen: Kopie auf ${node}, ${time}`,
-      delete: (node, time) => `Löschen: Kopie auf ${node}, ${time}`,
-    },
+    words: { clone: "Klonen", delete: "Löschen" },
     cloneTitle: (node) => `Kopie auf ${node} klonen`,
     cloneText: (time) =>
       `Die neue VM bekommt den Stand ${time} und kein Netzwerk. Die ursprüngliche VM und ihre Kopien ändern sich nicht.`,

@@ -126,9 +126,9 @@ export const enProblems = {
     "replica-outdated": "{guest} has no recent replica on node {target}: {reason}.|Run the job now.",
     "replica-not-in-sync": "{guest} is not in sync with its replica on node {target}: {reason}.|",
     "replica-kept":
-      "{guest} may lack data that a kept copy on node {target} has.|The list of copies says why. Check a clone of the copy. Then start from the copy, or delete it.",
+      "{guest} may lack data that a kept copy on node {target} has.|The timeline says why. Check a clone of the copy. Then start from the copy, or delete it.",
     "replica-kept-space":
-      "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need on the Replication tab of each guest.",
+      "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need in each guest's timeline.",
     "replica-unannounced":
       "HA can't use the replica of {guest}, because node {target} has more replicas than it can announce.|",
     "replica-catching-up": "The replica of {guest} on {target} is catching up, {percent} %.|",

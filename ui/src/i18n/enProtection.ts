@@ -173,25 +173,14 @@ export const enProtection = {
     isOffText: "A node that is only cut off may still run the VM. The VM would then run twice.",
     createsAgain: (time: string) =>
       `The VM is created again, with its data and settings as of ${time}. It gets no CD drive and no cloud-init drive.`,
-    runs: "The VM is running. Shut it down first.",
+    runs: "The VM is shut down first, and started afterwards.",
     stays: (node: string) => `Keep the VM on ${node}, and only roll its disks back`,
-    rollback: "Roll back",
+    rollback: "Go back",
     rollbackTitle: (name: string) => `Roll ${name} back?`,
     rollbackText: (time: string) =>
-      `The disks return to their state of ${time}, and the VM stays off. Its settings and snapshots stay. The present state is first saved as a restore point.`,
+      `The disks return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point.`,
   },
   copies: {
-    title: "Copies",
-    ofRemoved: (vmid: number) => `Copies of the deleted VM ${vmid}`,
-    none: "No node that answers has a copy of this VM.",
-    unseen: (nodes: string) => `No answer from ${nodes}. Any copies there are missing from this list.`,
-    recorded: (node: string, names: string) => `When ${node} last answered, it had these copies: ${names}.`,
-    time: "Time",
-    node: "Node",
-    origin: "Origin",
-    space: "Space",
-    now: "Now",
-    offline: "no answer",
     origins: {
       primary: "Primary: the VM's disks",
       job: "Replication job",
@@ -201,13 +190,7 @@ export const enProtection = {
       left: "Left on this node",
     },
     lacks: (disks: string) => `Lacks ${disks}.`,
-    lacksSnapshots: "Lacks snapshots.",
-    words: { start: "Start from it", clone: "Clone", delete: "Delete" },
-    does: {
-      start: (node: string, time: string) => `Start from it: copy on ${node}, ${time}`,
-      clone: (node: string, time: string) => `Clone: copy on ${node}, ${time}`,
-      delete: (node: string, time: string) => `Delete: copy on ${node}, ${time}`,
-    },
+    words: { clone: "Clone", delete: "Delete" },
     cloneTitle: (node: string) => `Clone the copy on ${node}`,
     cloneText: (time: string) =>
       `The new VM gets the data as of ${time}, and no network. The original VM and its copies don't change.`,

@@ -33,7 +33,6 @@ export const enForContainers: Rewording<Dictionary> = {
     returns: (node) => `The container is created on ${node}, with its former MAC addresses.`,
     copy: "A new container is created, with new MAC addresses.",
     start: "Start the container afterwards",
-    none: "There is no backup of this container yet.",
     earlier: "Belongs to another guest with this ID",
     modes: { snapshot: "Keep the container running", stop: "Shut the container down and start it again" },
     deleteText: "The container does not change.",
@@ -55,7 +54,7 @@ export const enForContainers: Rewording<Dictionary> = {
     rollbackText:
       "The volumes and settings of the container return to this state. All later changes are lost.",
     start: "Start the container afterwards",
-    deleteText: "The container does not change. You can no longer roll back to this snapshot.",
+    deleteText: "The container does not change. You can no longer go back to this snapshot.",
   },
   replication: {
     none: "This container is not replicated. Add a job to keep a recent copy of its volumes on another node.",
@@ -119,11 +118,8 @@ export const deForContainers: Rewording<Dictionary> = {
     returns: (node) => `Der Container wird auf ${node} angelegt, mit seinen bisherigen MAC-Adressen.`,
     copy: "Es entsteht ein neuer Container mit neuen MAC-Adressen.",
     start: "Container danach starten",
-    none: "Von diesem Container gibt es noch keine Sicherung.",
     earlier: "Gehört zu einem anderen Gast mit dieser ID",
     modes: { snapshot: "Container läuft weiter", stop: "Container herunterfahren und wieder starten" },
-    running: (name) =>
-      `${name} läuft. Fahren Sie den Container zuerst herunter, oder geben Sie eine andere ID ein.`,
     deleteText: "Der Container ändert sich nicht.",
   },
   migrate: {

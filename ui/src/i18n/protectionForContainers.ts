@@ -32,13 +32,12 @@ export const enProtectionForContainers: Rewording<ProtectionText> = {
       `The container starts with its data as of ${time}. What it wrote later stays on ${node}, as another copy.`,
     losesSnapshots: "The container loses the snapshots that this copy lacks.",
     isOffText: "A node that is only cut off may still run the container. The container would then run twice.",
-    runs: "The container is running. Shut it down first.",
+    runs: "The container is shut down first, and started afterwards.",
     stays: (node) => `Keep the container on ${node}, and only roll its volumes back`,
     rollbackText: (time) =>
-      `The volumes return to their state of ${time}, and the container stays off. Its settings and snapshots stay. The present state is first saved as a restore point.`,
+      `The volumes return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point.`,
   },
   copies: {
-    none: "No node that answers has a copy of this container.",
     origins: { primary: "Primary: the container's volumes" },
     cloneText: (time) =>
       `The new container gets the data as of ${time}, and no network. The original container and its copies don't change.`,
@@ -74,13 +73,12 @@ export const deProtectionForContainers: Rewording<ProtectionText> = {
     losesSnapshots: "Der Container verliert die Snapshots, die dieser Kopie fehlen.",
     isOffText:
       "Auf einem Knoten, der nur vom Netz getrennt ist, kann der Container noch laufen. Er liefe dann doppelt.",
-    runs: "Der Container läuft. Fahren Sie ihn zuerst herunter.",
+    runs: "Der Container wird vorher heruntergefahren und danach wieder gestartet.",
     stays: (node) => `Container auf ${node} lassen und nur die Volumes zurücksetzen`,
     rollbackText: (time) =>
-      `Die Volumes bekommen wieder den Stand ${time}, und der Container bleibt aus. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
+      `Die Volumes bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
   },
   copies: {
-    none: "Kein erreichbarer Knoten hat eine Kopie dieses Containers.",
     origins: { primary: "Primärkopie: die Volumes des Containers" },
     cloneText: (time) =>
       `Der neue Container bekommt den Stand ${time} und kein Netzwerk. Der ursprüngliche Container und seine Kopien ändern sich nicht.`,

@@ -29,7 +29,7 @@ test("every code of the manual leads to a view, except those that are listed her
 
 test("a link leads to the view that has the remedy, and else to the object", () => {
   const place = (...given: Parameters<typeof problem>) => placeOf(problem(...given), cluster);
-  expect(place("backup-failed", "guest", "100")).toEqual({ view: "guest", vmid: 100, tab: "backup" });
+  expect(place("backup-failed", "guest", "100")).toEqual({ view: "guest", vmid: 100, tab: "timeline" });
   expect(place("bridge-unplugged", "node", "n1")).toEqual({ view: "node", node: "n1", tab: "network" });
   expect(place("backup-package-missing", "cluster")).toEqual({ view: "node", node: "n2", tab: "shell" });
   expect(place("fence-agent-missing", "node", "n1")).toEqual({ view: "datacenter", tab: "ha" });

@@ -176,7 +176,7 @@ function DeletedGuests({ cluster }: { cluster: Cluster }) {
   const { deleted: p } = useProtectionText();
   const refusal = useChangeRefusal(cluster);
   const { reachable, unreachable } = allLocations(cluster);
-  const backups = useBackups(undefined, reachable).data;
+  const backups = useBackups(reachable).data;
   const [restoring, setRestoring] = useState<BackupRow>();
   const rows = orphans(backups?.rows ?? [], cluster.guests);
   const silent = [...unreachable, ...(backups?.silent ?? [])];

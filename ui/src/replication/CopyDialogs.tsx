@@ -1,7 +1,8 @@
 /** The dialogs that start a VM from a copy, clone a copy and delete one. */
 
-import { useState } from "react";
+import { useEffect, useState } from "react";
 import { Alert } from "@patternfly/react-core";
+import { nextId } from "../api/guest";
 import { cloneCopy, deleteCopy, recoverFrom, rollBackTo, type CopyRow } from "../api/replication";
 import { useProtectionText } from "../i18n/protection";
 import { useLanguage, useText } from "../i18n/text";
@@ -37,18 +38,20 @@ export function RecoverDialog({ vmid, guest, rows, copies, first, onClose }: Rec
   const { attempt, ...state } = useAttempt();
   const [chosen, setChosen] = useState<string>();
   const [confirmed, setConfirmed] = useState("");
-  const [stays, setStays] = useState(false);
+  const [stays, setStays] = useState(true);
   const copy = copies.find((row) => keyOf(row) === chosen) ?? first;
   const unseen = guest ? suspects(rows, guest.node) : [];
   const nodes = unseen.join(", ");
   const disks = missingDisks(copy);
   const home = guest && hasItsDisks(rows, guest.node) ? guest.node : undefined;
-  const runs = home !== undefined && guest?.resource.status === "running";
+  const runs = home !== undefined && (guest?.resource.status === "running" || guest?.state === "paused");
   const job = home !== undefined && home !== copy.node && copy.origin === "job" ? copy.job : undefined;
   const rollsBack = stays && home !== undefined && job !== undefined;
   const submit = () =>
     attempt(async () => {
-      follow(await (rollsBack ? rollBackTo(home, job, copy) : recoverFrom(vmid, copy, nodes !== "")));
+      follow(
+        await (rollsBack ? rollBackTo(home, job, copy, runs) : recoverFrom(vmid, copy, nodes !== "", runs)),
+      );
       onClose();
     });
   const name = guest ? labelOf(guest) : `VM ${vmid}`;
@@ -61,7 +64,7 @@ export function RecoverDialog({ vmid, guest, rows, copies, first, onClose }: Rec
       attempt={state}
       submit={rollsBack ? p.rollback : p.submit(copy.node)}
       danger
-      ready={!runs && (nodes === "" || confirmed === nodes)}
+      ready={nodes === "" || confirmed === nodes}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -77,13 +80,13 @@ export function RecoverDialog({ vmid, guest, rows, copies, first, onClose }: Rec
           onChange={setChosen}
         />
       )}
-      {runs && <Alert isInline variant="warning" title={p.runs} />}
       {rollsBack && <p>{p.rollbackText(timeOf(copy))}</p>}
       {!rollsBack && !copy.primary && (
         <p>
           {effect} {copy.lacks?.includes("snapshots") && p.losesSnapshots}
         </p>
       )}
+      {runs && <p>{p.runs}</p>}
       {disks.length > 0 && <Alert isInline variant="warning" title={p.lacks(disks.join(", "))} />}
       {guest && copy.remark && copy.remark !== "extra" && !isInSync(copy) && (
         <Alert isInline variant="warning" title={p.notes[copy.remark] ?? copy.note} />
@@ -110,12 +113,15 @@ interface Props {
   onClose: () => void;
 }
 
-export function CloneDialog({ vmid, copy, freeVmid, onClose }: Props & { freeVmid: string }) {
+export function CloneDialog({ vmid, copy, onClose }: Props) {
   const t = useText();
   const { copies: p } = useProtectionText();
   const timeOf = useTimeOf();
   const { follow } = useTaskFocus();
-  const [newid, setNewid] = useState(freeVmid);
+  const [newid, setNewid] = useState("");
+  useEffect(() => {
+    void nextId().then((id) => setNewid((typed) => typed || id));
+  }, []);
   const [start, setStart] = useState(true);
   const { errors, attempt, ...state } = useAttempt("newid");
   const submit = () =>
@@ -128,6 +134,7 @@ export function CloneDialog({ vmid, copy, freeVmid, onClose }: Props & { freeVmi
       title={p.cloneTitle(copy.node)}
       attempt={state}
       submit={p.words.clone}
+      ready={newid !== ""}
       onSubmit={() => void submit()}
       onClose={onClose}
     >

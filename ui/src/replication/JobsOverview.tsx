@@ -18,7 +18,7 @@ import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
-import { Copies } from "./Copies";
+import { TimelineOfRemoved } from "../timeline/Timeline";
 import { newestPoint } from "./model";
 import { JobStateCell, NewestPointCell } from "./ReplicationTab";
 
@@ -28,7 +28,7 @@ export function JobsOverview({ cluster }: { cluster: Cluster }) {
     <div className="kv-stack">
       <Jobs cluster={cluster} />
       {removed.map(({ vmid }) => (
-        <Copies key={vmid} vmid={vmid} cluster={cluster} />
+        <TimelineOfRemoved key={vmid} vmid={vmid} cluster={cluster} />
       ))}
     </div>
   );

@@ -10,13 +10,13 @@ import { dateAndTime } from "../i18n/units";
 import { Act } from "../shell/parts";
 import type { Cluster, Guest } from "../tree/model";
 import { RecoverDialog } from "./CopyDialogs";
-import { actionsOf, lackingPrivilege } from "./copyModel";
+import { isUsable, lackingPrivilege } from "./copyModel";
 
 /** The dialog alone, for the banner. It offers the newest copy first. */
 export function RecoveryDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const { recover: p } = useProtectionText();
   const { data, error } = useCopies(guest.vmid);
-  const copies = data?.filter((row) => actionsOf(row).includes("start")) ?? [];
+  const copies = data?.filter(isUsable) ?? [];
   const first = copies[0];
   if (data && first)
     return <RecoverDialog {...{ guest, copies, first, onClose }} vmid={guest.vmid} rows={data} />;
@@ -33,7 +33,7 @@ export function Recovery({ guest, cluster }: { guest: Guest; cluster: Cluster })
   const [isOpen, setOpen] = useState(false);
   if (error) return <Alert className="kv-outages" isInline variant="warning" title={error.message} />;
   if (!data) return null;
-  const copies = data.filter((row) => actionsOf(row).includes("start"));
+  const copies = data.filter(isUsable);
   const [newest] = copies;
   if (!newest) return <Alert className="kv-outages" isInline variant="info" title={p.noCopy} />;
   const lacking = lackingPrivilege("start", newest, (...any) => may(`/vms/${guest.vmid}`, ...any));

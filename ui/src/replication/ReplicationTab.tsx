@@ -29,7 +29,6 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { isVm, isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
-import { Copies } from "./Copies";
 import { KeptReplicas } from "./KeptReplicas";
 import { ModeField, type Mode } from "./ModeField";
 import { isOutOfSync, newestPoint, nextId, stateOf, syncText } from "./model";
@@ -44,15 +43,6 @@ interface Props {
 }
 
 export default function ReplicationTab({ guest, cluster, refusal }: Props) {
-  return (
-    <div className="kv-stack">
-      <Jobs guest={guest} cluster={cluster} refusal={refusal} />
-      <Copies vmid={guest.vmid} guest={guest} cluster={cluster} />
-    </div>
-  );
-}
-
-function Jobs({ guest, cluster, refusal }: Props) {
   const t = useText();
   const jobs = useReplication(guest.node, guest.vmid);
   const [adding, setAdding] = useState(false);

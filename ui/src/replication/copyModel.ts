@@ -9,16 +9,8 @@ export const keyOf = ({ node, copy, job }: CopyRow): string => `${node}/${job}/$
 export const missingDisks = ({ lacks = "" }: CopyRow): string[] =>
   lacks.split(" ").filter((key) => key !== "" && key !== "snapshots");
 
-/** Returns the actions that the server accepts for a copy. */
-export function actionsOf({ copy, kind, origin, primary, remark }: CopyRow): Action[] {
-  if (copy === undefined) return [];
-  const isNeeded = Boolean(primary) || (kind === "replica" && origin === "job");
-  return [
-    ...(remark === "foreign" ? [] : ["start" as const]),
-    "clone",
-    ...(isNeeded ? [] : ["delete" as const]),
-  ];
-}
+/** Returns whether a guest can start from a copy. */
+export const isUsable = ({ copy, remark }: CopyRow): boolean => copy !== undefined && remark !== "foreign";
 
 /** Returns a privilege on the VM that an action needs and the user lacks. `may` accepts any of its arguments. */
 export function lackingPrivilege(

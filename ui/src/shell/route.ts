@@ -38,8 +38,7 @@ export const TABS = {
     "network",
     "cloudinit",
     "options",
-    "snapshots",
-    "backup",
+    "timeline",
     "replication",
     "firewall",
     "tasks",
@@ -142,7 +141,10 @@ export function parseRoute(hash: string): Route {
   const [, view, name = "", segment = ""] = hash.replace(/^#/, "").split("/");
   if (view === "node" && name) return { view, node: decode(name), ...parseTab(view, segment) };
   if (view === "storage" && name && segment) return { view, node: decode(name), storage: decode(segment) };
-  if (view === "guest" && /^\d+$/.test(name)) return { view, vmid: Number(name), ...parseTab(view, segment) };
+  if (view === "guest" && /^\d+$/.test(name)) {
+    const tab = segment === "snapshots" || segment === "backup" ? "timeline" : segment; // as in old bookmarks
+    return { view, vmid: Number(name), ...parseTab(view, tab) };
+  }
   const section = SECTION_NAMES.find((known) => known === view);
   if (section !== undefined) {
     // Bookmarks may name a tab under any section, such as `#/settings/users`.

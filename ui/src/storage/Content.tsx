@@ -12,8 +12,10 @@ import { RestoreDialog } from "../backup/RestoreDialog";
 import { CatalogueDialog, PullDialog } from "../container/TemplateDialogs";
 import { ContainerDialog, Wizard } from "../create/Wizard";
 import { ErrorHelp, ReadFailure } from "../errors/Failure";
+import { FilesDialog } from "../files/FilesDialog";
 import { isDiskImage } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
+import { useTimelineText } from "../i18n/timeline";
 import { bytes, percent } from "../i18n/units";
 import { useVmwareText } from "../i18n/vmware";
 import { Dialog } from "../shell/Dialog";
@@ -35,7 +37,7 @@ import { UploadDialog } from "./UploadDialog";
 type DialogState =
   | { action: "upload"; file?: File }
   | { action: "download" | "catalogue" | "pull" }
-  | { action: "delete" | "restore" | "import" | "create"; volume: VolumeRow };
+  | { action: "delete" | "restore" | "files" | "import" | "create"; volume: VolumeRow };
 
 interface Props {
   storage: Storage;
@@ -134,7 +136,7 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
             rows={sortVolumes(files)}
             now={content.dataUpdatedAt / 1000}
             guests={guests}
-            onRestore={canRestore ? (volume) => setDialog({ action: "restore", volume }) : undefined}
+            onRestore={canRestore ? (volume, action) => setDialog({ action, volume }) : undefined}
             onImport={canImport ? (volume) => setDialog({ action: "import", volume }) : undefined}
             onCreate={canImport ? (volume) => setDialog({ action: "create", volume }) : undefined}
             onDelete={
@@ -153,6 +155,14 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
       {dialog?.action === "pull" && <PullDialog {...dialogProps} />}
       {dialog?.action === "restore" && (
         <RestoreDialog row={{ ...dialog.volume, node }} guests={guests} onClose={close} />
+      )}
+      {dialog?.action === "files" && (
+        <FilesDialog
+          node={node}
+          source={{ volume: dialog.volume.volid }}
+          time={dialog.volume.ctime ?? 0}
+          onClose={close}
+        />
       )}
       {dialog?.action === "import" && (
         <ImportDialog node={node} storage={name} volid={dialog.volume.volid} onClose={close} />
@@ -238,7 +248,7 @@ interface VolumesProps {
   /** In Unix seconds. */
   now: number;
   guests: readonly Guest[];
-  onRestore: ((volume: VolumeRow) => void) | undefined;
+  onRestore: ((volume: VolumeRow, action: "restore" | "files") => void) | undefined;
   onImport: ((volume: VolumeRow) => void) | undefined;
   onCreate: ((volume: VolumeRow) => void) | undefined;
   onDelete: ((volume: VolumeRow) => void) | undefined;
@@ -246,6 +256,7 @@ interface VolumesProps {
 
 function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }: VolumesProps) {
   const { t, language } = useLanguage();
+  const browse = useTimelineText().actions.files;
   const types = t.files.types as Readonly<Record<string, string>>;
   return (
     <SortedTable
@@ -283,10 +294,17 @@ function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }:
                       variant="link"
                       isInline
                       aria-label={t.files.restoreOf(fileName(volid))}
-                      onClick={() => onRestore(row)}
+                      onClick={() => onRestore(row, "restore")}
                     >
                       {t.backup.restore}
                     </Button>
+                  )}
+                  {content === "backup" && onRestore && (
+                    <Act
+                      name={browse}
+                      label={`${browse}: ${fileName(volid)}`}
+                      onClick={() => onRestore(row, "files")}
+                    />
                   )}
                   {isAppliance(volid) && onImport && (
                     <Button

@@ -1,110 +1,23 @@
-/** A guest's snapshots as a tree, with the actions for each. */
+/** The dialogs that take a snapshot, describe one, go back to one and delete one. */
 
 import { useState } from "react";
 import { Alert, Button, FormGroup, TextArea } from "@patternfly/react-core";
-import {
-  deleteSnapshot,
-  describeSnapshot,
-  moveDisk,
-  rollBack,
-  takeSnapshot,
-  useSnapshots,
-  type SnapshotRow,
-} from "../api/guest";
+import { deleteSnapshot, describeSnapshot, moveDisk, rollBack, takeSnapshot } from "../api/guest";
 import { useGuestConfig } from "../api/live";
+import type { Entry } from "../api/timeline";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { bindMounts } from "../guest/mounts";
-import type { Refusal } from "../guest/refusal";
 import { useDefaultFormat } from "../hardware/defaultFormat";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
-import { Loading } from "../shell/Loading";
-import { Panel } from "../shell/parts";
-import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import { isVm, labelOf, mustStopToMove, type Guest } from "../tree/model";
-import { isValidName, CURRENT, treeOf } from "./model";
+import { isValidName } from "./model";
 
-type DialogState = { action: "take" } | { action: "rollback" | "delete" | "describe"; row: SnapshotRow };
-
-export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal: Refusal }) {
-  const { t, language } = useLanguage();
-  const snapshots = useSnapshots(guest);
-  const [dialog, setDialog] = useState<DialogState>();
-  if (snapshots.data === undefined) return <Loading error={snapshots.error} />;
-  if (snapshots.data === null) return <p className="kv-quiet">{t.snapshots.absent}</p>;
-  const branches = treeOf(snapshots.data);
-  const close = () => setDialog(undefined);
-  const cannotSnapshot = refusal("VM.Snapshot") !== undefined;
-  const cannotRollBack = refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined;
-  return (
-    <Panel
-      title={t.tab.snapshots}
-      aside={
-        guest.state !== "template" && (
-          <Button
-            size="sm"
-            variant="secondary"
-            isDisabled={cannotSnapshot}
-            onClick={() => setDialog({ action: "take" })}
-          >
-            {t.snapshots.take}
-          </Button>
-        )
-      }
-    >
-      {branches.length <= 1 && <p className="kv-quiet">{t.snapshots.nothing}</p>}
-      {branches.length > 1 && (
-        <Table
-          look="kv-snapshots"
-          columns={[
-            t.column.name,
-            t.snapshots.taken,
-            ...(isVm(guest) ? [wide(t.snapshots.memory)] : []),
-            wide(t.snapshots.description),
-          ]}
-        >
-          {branches.map(({ row, depth }) => (
-            <tr key={row.name} data-now={row.name === CURRENT}>
-              <th scope="row" style={{ paddingInlineStart: depth * 18 }}>
-                {row.name === CURRENT ? t.snapshots.now : row.name}
-              </th>
-              <td>{row.snaptime !== undefined && dateAndTime(row.snaptime, language)}</td>
-              {isVm(guest) && <td className="kv-wide">{row.vmstate ? t.options.yes : ""}</td>}
-              <td className="kv-wide kv-notes">{row.name === CURRENT ? "" : row.description}</td>
-              <td className="kv-acts">
-                <span>
-                  {row.name !== CURRENT &&
-                    (["rollback", "describe", "delete"] as const).map((action) => (
-                      <Button
-                        key={action}
-                        variant="link"
-                        isInline
-                        isDisabled={action === "rollback" ? cannotRollBack : cannotSnapshot}
-                        aria-label={t.snapshots.does[action](row.name)}
-                        onClick={() => setDialog({ action, row })}
-                      >
-                        {t.snapshots.words[action]}
-                      </Button>
-                    ))}
-                </span>
-              </td>
-            </tr>
-          ))}
-        </Table>
-      )}
-      {dialog?.action === "take" && <TakeDialog guest={guest} onClose={close} />}
-      {dialog?.action === "describe" && <DescribeDialog guest={guest} row={dialog.row} onClose={close} />}
-      {dialog?.action === "rollback" && <RollbackDialog guest={guest} row={dialog.row} onClose={close} />}
-      {dialog?.action === "delete" && <DeleteDialog guest={guest} row={dialog.row} onClose={close} />}
-    </Panel>
-  );
-}
-
-function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
+export function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const hasMemory = isVm(guest) && guest.state !== "stopped";
@@ -213,24 +126,31 @@ function DescriptionField({ text, onChange }: { text: string; onChange: (text: s
   );
 }
 
+/** Returns a snapshot's name. One that was a restore point goes by its time. */
+function useName({ kind, id, time }: Entry): string {
+  const { language } = useLanguage();
+  return kind === "snapshot" ? id : dateAndTime(time, language);
+}
+
 interface SnapshotProps {
   guest: Guest;
-  row: SnapshotRow;
+  entry: Entry;
   onClose: () => void;
 }
 
-function DescribeDialog({ guest, row, onClose }: SnapshotProps) {
+export function DescribeDialog({ guest, entry, onClose }: SnapshotProps) {
   const t = useText();
-  const [text, setText] = useState(row.description ?? "");
+  const name = useName(entry);
+  const [text, setText] = useState(entry.notes ?? "");
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      await describeSnapshot(guest, row.name, text);
+      await describeSnapshot(guest, entry.id, text);
       onClose();
     });
   return (
     <Dialog
-      title={t.snapshots.does.describe(row.name)}
+      title={t.snapshots.does.describe(name)}
       attempt={{ failure, working }}
       submit={t.hardware.save}
       onSubmit={() => void submit()}
@@ -241,47 +161,52 @@ function DescribeDialog({ guest, row, onClose }: SnapshotProps) {
   );
 }
 
-function RollbackDialog({ guest, row, onClose }: SnapshotProps) {
+export function RollbackDialog({ guest, entry, onClose }: SnapshotProps) {
   const t = useText();
+  const name = useName(entry);
   const { follow } = useTaskFocus();
-  const [start, setStart] = useState(false);
+  const runs = guest.state === "running" || guest.state === "paused";
+  const [start, setStart] = useState(runs);
   const gaps = bindMounts(useMountGaps(guest));
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await rollBack(guest, row.name, start));
+      follow(await rollBack(guest, entry.id, start));
       onClose();
     });
   return (
     <Dialog
-      title={t.snapshots.does.rollback(row.name)}
+      title={t.snapshots.does.rollback(name)}
       attempt={{ failure, working }}
       submit={t.snapshots.words.rollback}
       danger
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <p>{t.snapshots.rollbackText}</p>
+      <p>
+        {t.snapshots.rollbackText} {runs && t.snapshots.stops(labelOf(guest))}
+      </p>
       <MountGaps gaps={gaps} />
-      {!row.vmstate && (
+      {!entry.memory && (
         <CheckField id="start" label={t.snapshots.start} checked={start} onChange={setStart} />
       )}
     </Dialog>
   );
 }
 
-function DeleteDialog({ guest, row, onClose }: SnapshotProps) {
+export function DeleteDialog({ guest, entry, onClose }: SnapshotProps) {
   const t = useText();
+  const name = useName(entry);
   const { follow } = useTaskFocus();
   const { failure, working, attempt } = useAttempt();
   const submit = () =>
     attempt(async () => {
-      follow(await deleteSnapshot(guest, row.name));
+      follow(await deleteSnapshot(guest, entry.id));
       onClose();
     });
   return (
     <Dialog
-      title={t.snapshots.does.delete(row.name)}
+      title={t.snapshots.does.delete(name)}
       attempt={{ failure, working }}
       submit={t.snapshots.words.delete}
       danger

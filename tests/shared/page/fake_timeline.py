@@ -1,0 +1,72 @@
+"""A guest's timeline and its files in the fake API. The real model joins the world's states."""
+
+from __future__ import annotations
+
+import json
+
+import fake_replication
+import msgspec
+from aiohttp import web
+from fake_world import WORLD, Json, World, answer_with, data
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
+from kvorum.guests.configs import parse_config
+from kvorum.interface.encode import plain
+from kvorum.storage.model import Volume
+from kvorum.timeline import model
+
+FILES = {"/": [("notes.txt", "f"), ("etc", "d")], "etc": [("<b>hosts", "f"), ("localtime", "l")]}
+
+
+def add_routes(app: web.Application, api: str) -> None:
+    files = f"{api}/kvorum/nodes/{{node}}/file-restore"
+    app.router.add_get(f"{api}/kvorum/guests/{{vmid}}/timeline", timeline)
+    app.router.add_get(f"{files}/list", listing)
+    app.router.add_post(f"{files}/install", install)
+
+
+async def timeline(request: web.Request) -> web.Response:
+    world, vmid = request.app[WORLD], int(request.match_info["vmid"])
+    rows = json.loads((await fake_replication.copies(request)).text or "")["data"]
+    guest = world.guests.get(vmid, {})
+    details, home = world.details_of(vmid, guest) if guest else None, guest.get("node", "")
+    config = parse_config(vmid, "".join(map(_section, details.snapshots if details else ())))
+    entries = model.of_snapshots(config, home) + model.of_copies(rows, None)
+    if request.query.get("backups") != "0" and not world.hides_storages:
+        entries += model.of_backups(_backups(world, vmid), home, None)
+    unseen, parent = model.unseen_nodes(rows, world.online), details.parent if details else None
+    return data(plain(model.Timeline(entries=model.joined(entries), unseen=unseen, parent=parent or None)))
+
+
+def _section(row: Json) -> str:
+    lines = [f"\n[{row['name']}]", f"#{row['description']}", "scsi0: local:100/vm-100-disk-0.qcow2,size=8G"]
+    lines += [f"{key}: {row[key]}" for key in ("snaptime", "parent") if key in row]
+    return "\n".join([*lines, "vmstate: local:100/vm-100-state.raw\n" * row.get("vmstate", 0)])
+
+
+def _backups(world: World, vmid: int) -> list[tuple[model.Place, Volume]]:
+    return [
+        (
+            model.Place(node=node, storage=row["volid"].partition(":")[0]),
+            msgspec.convert({"format": "vma", "size": 0} | row, Volume, strict=False),
+        )
+        for node, rows in {**world.backups_elsewhere, "pve": world.volumes}.items()
+        for row in rows
+        if node in world.online and (row["content"], row.get("vmid")) == ("backup", vmid)
+    ]
+
+
+async def listing(request: web.Request) -> web.Response:
+    """Lists a folder, once the reader is installed."""
+    if all(task.type != "installreader" for task in request.app[WORLD].tasks):
+        error = KvorumError("libguestfs is missing")
+        return answer_with(error.because(ErrorCode.FILE_READER_MISSING, node=request.match_info["node"]))
+    rows = FILES[request.query["filepath"]]
+    return data([{"filepath": n, "text": n, "type": t, "leaf": int(t != "d"), "size": 220} for n, t in rows])
+
+
+async def install(request: web.Request) -> web.Response:
+    return data(
+        request.app[WORLD].begin(request.match_info["node"], "installreader", "", ["done"], lambda: None)
+    )

@@ -1,0 +1,148 @@
+"""Tests a guest's timeline and the file dialog, against the fake API."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from guest_steps import act, details, last_request, visit
+from page_steps import go_to, press
+from playwright.sync_api import Locator, Page, expect
+
+POINT, STATE = f"{1:016x}", "last-state-20300131-235959"
+
+
+def add_copies(server: Any, vmid: int, node: str, **more: object) -> None:
+    now, job = int(time.time()), {"node": node, "job": f"{vmid}-0", "origin": "job", **more}
+    server.world.copies[vmid] = [
+        {**job, "copy": f"{0:016x}", "kind": "replica", "time": now - 60},
+        {**job, "copy": POINT, "kind": "restore-point", "time": now - 3600, "size": 1 << 20},
+        {**job, "copy": STATE, "kind": "last-state", "time": 1_773_435_604, "origin": "failover",
+         "lacks": "scsi1"},
+    ]  # fmt: skip
+
+
+def rows_of(page: Page, name: str = "Timeline") -> Locator:
+    return page.get_by_role("region", name=name).locator("tbody tr")
+
+
+def test_a_restore_point_is_cloned_and_deleted_and_a_running_vm_goes_back_in_place(
+    page: Page, server: Any
+) -> None:
+    add_copies(server, 100, "pve2")
+    visit(page, "100/timeline")
+    rows, dialog = rows_of(page), page.get_by_role("dialog")
+    expect(rows).to_contain_text(["Restore point", "1 MiB", "Before a failoverLacks scsi1."])
+    act(rows.nth(1), "Go back")
+    expect(dialog).to_contain_text("is shut down first")
+    press(page, "Go back")
+    expect(dialog).to_have_count(0)
+    assert last_request(server)[2] == {"point": POINT, "shutdown": "1", "start": "1"}
+    act(rows.nth(1), "Open as a clone")
+    press(page, "Clone")
+    expect(dialog).to_have_count(0)
+    form = {"node": "pve2", "copy": POINT, "newid": "103", "start": "1"}
+    assert last_request(server) == ("POST", "/kvorum/copies/100/clone", form)
+    act(rows.nth(1), "Delete")
+    press(page, "Delete")
+    expect(rows).to_contain_text(["Restore point", "Before a failover"])
+    expect(rows).to_have_count(2)
+
+
+def test_a_stopped_vm_can_stay_on_its_node_and_be_rolled_back(page: Page, server: Any) -> None:
+    add_copies(server, 102, "pve")
+    visit(page, "102/timeline")
+    rows_of(page).nth(1).get_by_role("button", name="Go back").click()
+    expect(page.get_by_label("Keep the VM on pve2")).to_be_checked()
+    press(page, "Go back")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert last_request(server) == ("POST", "/kvorum/nodes/pve2/replication/102-0/rollback", {"point": POINT})
+
+
+def test_the_copies_of_a_dead_nodes_vm_need_confirmations(page: Page, server: Any) -> None:
+    add_copies(server, 110, "pve", last=1)
+    server.world.online.discard("pve2")
+    visit(page, "110/timeline")
+    state, dialog = rows_of(page).last, page.get_by_role("dialog")
+    expect(page.get_by_role("region", name="Timeline")).to_contain_text("No answer from pve2")
+    act(state, "Delete")
+    expect(dialog).to_contain_text("This may be the last copy")
+    expect(dialog.get_by_role("button", name="Delete")).to_be_disabled()
+    press(page, "Cancel")
+    state.get_by_role("button", name="Go back").click()
+    expect(dialog.get_by_role("button", name="Start on pve")).to_be_disabled()
+    dialog.get_by_label("pve2 is switched off").check()
+    press(page, "Start on pve")
+    expect(dialog).to_have_count(0)
+    form = {"node": "pve", "copy": STATE, "source-is-off": "1"}
+    assert last_request(server) == ("POST", "/kvorum/copies/110/recover", form)
+
+
+def test_the_dialog_that_deletes_a_vm_says_which_copies_stay(page: Page, server: Any) -> None:
+    add_copies(server, 102, "pve3")
+    visit(page, "102")
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Delete…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("stay on pve3. Protection → Replication lists them")
+
+
+def test_the_copies_of_a_deleted_vm_are_listed_below_the_jobs(page: Page, server: Any) -> None:
+    add_copies(server, 555, "pve2", last=1, origin="former-job")
+    page.goto(f"{page.url.partition('#')[0]}#/datacenter/replication")
+    rows = rows_of(page, "Timeline of the deleted guest 555")
+    rows.first.get_by_role("button", name="Go back").click()
+    expect(page.get_by_role("dialog")).to_contain_text("The VM is created again")
+    press(page, "Cancel")
+    act(rows.first, "Delete")
+    page.get_by_label("Delete it anyway").check()
+    press(page, "Delete")
+    expect(rows).to_have_count(2)
+
+
+def add_twins(server: Any) -> str:
+    volume = "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst"
+    stored = {"volid": volume, "content": "backup", "vmid": 100, "ctime": 1_773_435_604, "size": 1 << 30}
+    failed = {"state": "failed", "time": int(time.time()), "text": "truncated"}
+    server.world.volumes.append(stored | {"verification": failed})
+    server.world.backups_elsewhere = {"pve2": [stored]}
+    return volume
+
+
+def test_the_sound_twin_is_restored_and_only_the_chosen_one_is_deleted(page: Page, server: Any) -> None:
+    volume = add_twins(server)
+    details(server).snapshot("before", "", False)
+    visit(page, "100/timeline")
+    backup, dialog = rows_of(page).filter(has_text="local on pve and pve2"), page.get_by_role("dialog")
+    act(backup, "Go back")
+    expect(dialog).to_contain_text("Its snapshot is lost too.")
+    press(page, "Shut down and restore")
+    expect(dialog).to_have_count(0)
+    flags = dict.fromkeys(("force", "shutdown", "start"), "1")
+    assert last_request(server)[2] == {"vmid": "100", "archive": volume, "archive-node": "pve2", **flags}
+    act(backup, "Delete")
+    expect(dialog.get_by_role("button", name="Delete")).to_be_disabled()
+    dialog.get_by_label("Delete from local on pve", exact=True).check()
+    press(page, "Delete")
+    expect(rows_of(page).last).to_contain_text("local on pve2")
+    assert [path.split("/")[2] for verb, path, _ in server.world.requests if verb == "DELETE"] == ["pve"]
+
+
+def test_files_open_after_the_reader_is_installed_also_from_a_storage(
+    open_page: Any, logged_in: Any, server: Any
+) -> None:
+    add_twins(server)
+    details(server).snapshot("before", "", False)
+    server.world.storages = {"local": True}
+    page = logged_in(open_page())
+    visit(page, "100/timeline")
+    page.get_by_role("button", name="Browse files: Snapshot before").click()
+    press(page, "Install libguestfs")
+    press(page, "etc/")
+    links = page.get_by_role("dialog").get_by_role("link")
+    expect(links).to_have_accessible_name("Download: <b>hosts")
+    url = "/api2/json/kvorum/nodes/pve/file-restore/download?vmid=100&snapshot=before&filepath=%3Cb%3Ehosts"
+    expect(links).to_have_attribute("href", url)
+    page.keyboard.press("Escape")
+    go_to(page, "#/storage/pve/local")
+    page.get_by_role("button", name="Browse files: vzdump").click()
+    expect(links).to_have_text(["Download ZIP", "Download"])

@@ -1,0 +1,84 @@
+"""Tests how the timeline joins its entries, and what its command plans and prints."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvorum.cli import timeline as command
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.failures import CommandFailure
+from kvorum.cli.output.timeline import listing
+from kvorum.core.guest_types import GuestType
+from kvorum.guests.configs import parse_config
+from kvorum.interface.encode import plain
+from kvorum.storage.model import Verification, Volume
+from kvorum.timeline import model
+
+BACKUP, FILE = "backup-20260313-210004", "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma"
+DISK = "scsi0: local:100/vm-100-disk-0.qcow2,size=8G\n"
+CONFIG = parse_config(100, f"{DISK}\n[disks]\n{DISK}snaptime: 20\n")
+PRIMARY = {"kind": "primary", "node": "n1", "primary": True}
+NEWEST = {"copy": "a", "kind": "replica", "node": "n2", "origin": "job", "job": "100-0", "time": 30}
+
+
+def backup(node: str, volid: str = FILE, **more: Any) -> tuple[model.Place, Volume]:
+    volume = Volume(volid=volid, content="backup", format="vma", size=5, ctime=10, **more)
+    return model.Place(node=node, storage=volid.partition(":")[0]), volume
+
+
+def timeline(copies: Any = (), backups: Any = ()) -> Any:
+    entries = model.of_snapshots(CONFIG, "n1") + model.of_copies([*copies, PRIMARY], CONFIG)  # type: ignore[list-item]
+    entries += model.of_backups(backups, "n1", GuestType.VM)
+    return plain(model.Timeline(entries=model.joined(entries), unseen=[], node="n1", type="qemu"))
+
+
+def test_entries_are_sorted_by_time_and_no_two_share_an_id() -> None:
+    left = {"copy": "disks", "kind": "disks", "node": "n3"}
+    backups = [backup("n1"), backup("n2"), backup("n3", earlier=True)]
+    ids = [entry["id"] for entry in timeline([left, NEWEST], backups)["entries"]]
+    assert ids == ["a", "disks", f"{BACKUP}@n1.local", f"{BACKUP}@n3.local", "disks@n3"]
+
+
+@pytest.mark.parametrize(
+    ("change", "actions"),
+    [
+        ({}, "go-back clone files"),
+        ({"kind": "disks", "origin": "primary", "primary": True}, "go-back clone files"),
+        ({"origin": "former-job"}, "go-back clone files delete"),
+        ({"origin": "set-aside", "remark": "foreign"}, "clone files delete"),
+        ({"remark": "in-sync"}, "clone files"),
+    ],
+)
+def test_a_copy_has_only_the_actions_that_apply(change: dict[str, object], actions: str) -> None:
+    assert timeline([NEWEST | change])["entries"][0]["actions"] == actions.split()
+
+
+def test_a_twin_that_has_failed_its_test_is_named_and_not_restored() -> None:
+    failed = Verification(state="failed", time=1, text="truncated")
+    listed = timeline(backups=[backup("n1", verification=failed, notes="a\n\x1bb"), backup("n2")])
+    assert listing(listed, Presentation()).endswith("a  b; TEST FAILED on n1/local")
+    (call,) = command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).calls
+    assert call.parameters == {"vmid": "100", "archive": FILE, "archive-node": "n2", "force": "1"}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"go-back": "b"}, "has no state 'b'"),
+        ({"go-back": "a", "delete": "a"}, "exclude each other"),
+        ({"go-back": "a", "newid": "200"}, "--newid needs --clone"),
+        ({"go-back": "a", "storage": "nas"}, "leave out --storage"),
+        ({"delete": "a"}, "its replication job needs it"),
+        ({"delete": BACKUP}, "on n2/local is protected"),
+        ({"delete": BACKUP, "place": "n3"}, "only on n1/local and n2/local"),
+        ({"delete": BACKUP, "place": "n1"}, "confirm with --yes"),
+    ],
+)
+def test_a_wrong_or_unconfirmed_action_gets_one_sentence(options: dict[str, str], message: str) -> None:
+    listed = timeline([NEWEST], [backup("n1"), backup("n2", protected=True)]) | {"status": "stopped"}
+    client = mock.Mock(call=lambda *_: listed)
+    with mock.patch("sys.stdin", isatty=lambda: False), pytest.raises(CommandFailure, match=message):
+        command.prepare(client, command.action_of(options), {"vmid": "100", **options})

@@ -1,0 +1,87 @@
+/** The dialog that backs a guest up now. */
+
+import { useState } from "react";
+import { backUp } from "../api/backup";
+import { useJobsIf } from "../api/backupJobs";
+import { useStorages } from "../api/guest";
+import { useRights } from "../api/rights";
+import { MountGaps, useMountGaps } from "../guest/MountGaps";
+import { useText } from "../i18n/text";
+import { Dialog } from "../shell/Dialog";
+import { CheckField, plain, SelectField } from "../shell/fields";
+import { Field, useAttempt } from "../shell/form";
+import { useTaskFocus } from "../tasks/focus";
+import { labelOf, type Guest } from "../tree/model";
+import { usualStorage } from "./places";
+
+export function BackupDialog({
+  guest,
+  storages,
+  onClose,
+}: {
+  guest: Guest;
+  storages: readonly string[];
+  onClose: () => void;
+}) {
+  const t = useText();
+  const { follow } = useTaskFocus();
+  const [chosen, setStorage] = useState<string>();
+  const jobs = useJobsIf(useRights()("/", "Sys.Audit"));
+  const rows = useStorages(guest.node).data ?? [];
+  const storage = chosen ?? usualStorage(guest, rows, jobs.data ?? []);
+  const gaps = useMountGaps(guest);
+  const [mode, setMode] = useState("snapshot");
+  const [notes, setNotes] = useState("");
+  const [isProtected, setProtected] = useState(false);
+  const { errors, attempt, ...state } = useAttempt("storage", "mode", "notes-template", "protected");
+  const submit = () =>
+    attempt(async () => {
+      const template = notes === "" ? undefined : notes.replaceAll("\\", "\\\\");
+      follow(
+        await backUp(guest.node, guest.vmid, {
+          storage,
+          mode,
+          "notes-template": template,
+          protected: isProtected ? 1 : undefined,
+        }),
+      );
+      onClose();
+    });
+  return (
+    <Dialog
+      title={t.backup.makeOf(labelOf(guest))}
+      attempt={state}
+      submit={t.backup.make}
+      ready={storage !== "" && !jobs.isLoading}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
+      {storages.length === 0 && <p>{t.backup.noStorage}</p>}
+      <SelectField
+        id="storage"
+        label={t.backup.storage}
+        value={storage}
+        options={plain(storages)}
+        onChange={setStorage}
+        error={errors.storage}
+      />
+      <SelectField
+        id="mode"
+        label={t.backup.mode}
+        value={mode}
+        options={(["snapshot", "stop"] as const).map((value) => ({ value, label: t.backup.modes[value] }))}
+        onChange={setMode}
+        error={errors.mode}
+      />
+      <Field
+        id="notes-template"
+        label={t.backup.notes}
+        value={notes}
+        onChange={setNotes}
+        error={errors["notes-template"]}
+      />
+      <CheckField id="protected" label={t.backup.protected} checked={isProtected} onChange={setProtected} />
+      <MountGaps gaps={gaps} />
+    </Dialog>
+  );
+}
