@@ -31,6 +31,6 @@ export const common = ([first = [], ...others]: readonly (readonly string[])[]):
 /** Returns each storage once, for the node on which the backups leave the least space. */
 export function tightest(spaces: Plan["space"]): Plan["space"] {
   const left = ({ free = Number.MAX_SAFE_INTEGER, need }: Item<Plan["space"]>) => free - need;
-  const sorted = [...spaces].sort((a, b) => Number(a.fits) - Number(b.fits) || left(a) - left(b));
+  const sorted = [...spaces].sort((a, b) => a.fits - b.fits || left(a) - left(b));
   return sorted.filter((space) => space === sorted.find(({ storage }) => storage === space.storage));
 }

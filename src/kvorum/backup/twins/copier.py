@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 
 import msgspec
@@ -72,10 +72,8 @@ class Copier:
             raise
         return report
 
-    async def prune(
-        self, vmid: int, identity: str, options: BackupOptions, in_use: Collection[str], log: TaskLog
-    ) -> None:
-        """Apply the retention to a guest's backups in all places that answer. ``in_use`` has volumes to keep.
+    async def prune(self, vmid: int, identity: str, options: BackupOptions, log: TaskLog) -> None:
+        """Apply the retention to a guest's backups in all places that answer. One that is being read stays.
 
         Raises ``KvorumError`` only for the first place. A later run prunes any other one.
         """
@@ -97,8 +95,7 @@ class Copier:
         found = [each for part in await asyncio.gather(*map(held, sorted(places))) for each in part]
         sides = [[each for each in found if (each.place in own) == is_first] for is_first in (True, False)]
         for place, volume in retention.expired(sides, options.rules):
-            reader = self._storages.volumes.backup_readers.node_of(VolumeId.parse(volume.volid), place.node)
-            if reader or (place == first and volume.volid in in_use):
+            if self._storages.volumes.backup_readers.node_of(VolumeId.parse(volume.volid), place.node):
                 continue
             log.line(f"removing backup '{volume.volid}'" + f" on {place.node}" * (place.node != first.node))
             try:

@@ -23,7 +23,7 @@ from kvorum.backup.twins.copier import TASK, Copier
 from kvorum.backup.twins.places import Place, has_files, ready_nodes, second_place
 from kvorum.backup.twins.writer import Impossible
 from kvorum.backup.vzdump.options import BackupOptions, Second
-from kvorum.core import clock, durable, intents
+from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NODE_RECORD_KEY
@@ -32,7 +32,6 @@ from kvorum.core.intents import Intent
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.core.sections import Section
-from kvorum.core.task_lines import detail, step
 from kvorum.interface import TaskLog, Work
 from kvorum.storage import Storages, Volume, identities, statistics
 from kvorum.storage.model import Verification
@@ -41,7 +40,7 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner, scheduler
 
 CHECK = "backup-copies"
-RETRY_S = (60.0, 600.0, 3600.0)
+RETRY_S = (10.0, 60.0, 600.0, 3600.0)
 """The pauses after failed attempts. The last one repeats, and also follows a copy that was stopped."""
 
 
@@ -120,7 +119,7 @@ class Twins:
 
     async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None:
         """Apply a job's retention to a guest's backups in both places. Raises ``KvorumError``."""
-        await self._copier.prune(vmid, identities.token_of(self._store, vmid), options, self._in_use(), log)
+        await self._copier.prune(vmid, identities.token_of(self._store, vmid), options, log)
 
     async def copy_now(self, volumes: Collection[str], log: TaskLog) -> None:
         """Copy the new backups of a run, and what their guests owe from earlier runs. Failures only warn."""
@@ -260,11 +259,11 @@ class Twins:
         debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
         try:
             if listed := (await self._backups(volume.storage, debt.vmid)).get(debt.volume):
-                log.line(step(f"copying '{volume}' to {place}", f"copying the backup to {place}"))
-                await self._copier.copy(
-                    await self._storages.of(volume).details(listed), debt.options, place, log
-                )
-                log.line(detail("the second copy is complete and checked"))
+                log.line(task_lines.step(f"copying '{volume}' to {place}", f"copying the backup to {place}"))
+                with self._storages.volumes.backup_readers.reading(debt.volume, is_busy=False):
+                    original = await self._storages.of(volume).details(listed)
+                    await self._copier.copy(original, debt.options, place, log)
+                log.line(task_lines.result(f"the second copy is on {place}, and has been checked"))
         except DamagedSource as error:
             log.warn(f"no second copy: {error}; back the guest up again")
             result = Verification(state="failed", time=int(time.time()), text=str(error))
@@ -279,7 +278,7 @@ class Twins:
         await self._drop(owed)
         if listed and debt.retention == self._retention(debt.options, backup_jobs(self._store)):
             with contextlib.suppress(KvorumError):  # the next run prunes
-                await self._copier.prune(debt.vmid, debt.identity, debt.options, self._in_use(), log)
+                await self._copier.prune(debt.vmid, debt.identity, debt.options, log)
 
     async def _backups(self, storage: str, vmid: int | None) -> dict[str, Volume]:
         await self._storages.get(storage).activate()  # an unmounted storage would seem to be empty
@@ -293,9 +292,6 @@ class Twins:
 
     def _idle(self) -> list[_Open]:
         return [each for each in self._open.values() if not (each.is_busy or each.is_with_job)]
-
-    def _in_use(self) -> set[str]:
-        return {volume for volume, each in self._open.items() if each.is_busy}
 
     def _fail(self, debts: Collection[_Open], error: KvorumError) -> None:
         for each in debts:

@@ -236,7 +236,9 @@ async def target_of_copy(
     """Like ``target_of``, for a copy of the backup that began at the Unix time ``at``."""
     if isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
         return await _on_server(storages, kind, type, vmid, options, at)
-    return await _named(_stem(type, vmid, at), storages, type, vmid, options)
+    target = await _named(stem := _stem(type, vmid, at), storages, type, vmid, options)
+    _recent.append(target.name.rpartition(stem)[0] + stem)
+    return target
 
 
 def _stem(type: GuestType, vmid: int, at: float) -> str:
