@@ -1985,7 +1985,6 @@ export interface Answers {
         node?: string;
         storage?: string;
         reason: "offline" | "silent" | "too-old";
-        recorded?: string;
       }>;
       node?: string;
       type?: "qemu" | "lxc";
