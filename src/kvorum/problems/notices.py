@@ -43,8 +43,8 @@ OWN_TYPE: Mapping[str, str] = {
     "storage-full": "storage-full",
 }
 """The codes that another type of notification reports, each with that type."""
-_UNTOLD = frozenset({*OWN_TYPE, "ha-disarmed"})
-"""Only an administrator disarms HA, and needs no message about that."""
+_UNTOLD = frozenset({*OWN_TYPE, "ha-disarmed", "settings-key-unsaved"})
+"""An administrator who has disarmed HA, or has added a job, needs no message about that."""
 _DETAILS = ("reason", "cause", "signs")
 """The values that may change while a failure lasts, such as its error message."""
 

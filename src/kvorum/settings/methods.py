@@ -92,11 +92,10 @@ class Save(OnNode):
 
 
 class SettingsBackup(TypedDict):
-    """A backup of the cluster's settings. ``time`` is in Unix seconds."""
+    """A backup of the cluster's settings. Its name ends with its time."""
 
     archive: str
     storage: str
-    time: int
 
 
 @method("POST", f"{_PATH}/key", permission=RootOnly(), protected=True,
@@ -116,7 +115,7 @@ async def index(ctx: Context, p: NoParameters) -> list[SettingsBackup]:
     """List the backups of settings that this node can reach, the newest first."""
     found = await finding.archives(ctx.service(Storages), failures := Plan())
     ctx.warnings.extend(failures.lines(Part.NOTE))
-    return [SettingsBackup(archive=str(name), storage=storage, time=name.time) for name, storage in found]
+    return [SettingsBackup(archive=str(name), storage=storage) for name, storage in found]
 
 
 @method("POST", f"{_PATH}/export", permission=RootOnly(), protected=True,

@@ -103,7 +103,7 @@ async def problems(store: Store, storages: Storages) -> list[Problem]:
             remedy = "Run 'pvecm settings release'."
             found.append(Problem("settings-ready", Severity.WARNING, cluster, message, remedy))
     if keys.is_due(store, storages.config()):
-        message = "A lost cluster comes back only with the present key file of its settings' backups."
+        message = "To restore a lost cluster, you need its current key file."
         remedy = "Run 'pvecm settings key > FILE', and keep that file outside the cluster."
         found.append(Problem("settings-key-unsaved", Severity.NOTICE, cluster, message, remedy))
     return found

@@ -192,11 +192,11 @@ class Restore:
             raise KvorumError(
                 f"these guests are not back: {', '.join(failed)}; mend that, and run this again"
             )
+        absent = records.absent_nodes(edit := Edit(self._store), adoption.unfinished(edit))
+        join = f", let {' and '.join(absent)} join" if absent else ""
         back = sum(not way.obstacle for way in self._ways.values())
         count = f"{back} of {len(self._ways)} guests are back" if self._ways else "No guest was missing"
-        log.line(
-            result(f"{count}. Check the guests, join the other nodes, then run 'pvecm settings release'.")
-        )
+        log.line(result(f"{count}. Check the guests{join}, then run 'pvecm settings release'."))
 
     def _commit(self, edit: Edit) -> None:
         old = self._settle(Plan(), edit)

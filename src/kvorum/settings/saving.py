@@ -183,4 +183,4 @@ class Saver(ClusterSettings):
         )
         if skipped := content.others.get(f"/{_SKIPPED}"):
             log.line(f"left out on node '{node}': {'; '.join(skipped.data.decode().splitlines()[:5])}")
-        return content.others
+        return {path: each for path, each in content.others.items() if path != f"/{before_move.MANIFEST}"}

@@ -8,7 +8,7 @@ from fake_world import WORLD, Json, data
 
 from kvorum.storage import prune
 
-_FLAGS = frozenset({"all", "enabled", "protected", "repeat-missed", "restore-test"})
+_FLAGS = frozenset({"all", "enabled", "protected", "repeat-missed", "restore-test", "settings"})
 _SELECTIONS = frozenset({"vmid", "all", "exclude", "pool"})
 
 

@@ -52,6 +52,14 @@ async def create_bridge(request: web.Request) -> web.Response:
     return data(world.begin(request.match_info["node"], "srvreload", "networking", [], lambda: None))
 
 
+async def key_file(request: web.Request) -> web.Response:
+    return data('{"key": "secret"}')
+
+
+async def release(request: web.Request) -> web.Response:
+    return data(request.app[WORLD].begin("pve", "settingsrelease", "", ["released"], lambda: None))
+
+
 async def version(request: web.Request) -> web.Response:
     return data({"version": "0.3.0", "release": "0.3", "repoid": "5f000000"})
 
@@ -65,3 +73,5 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{api}/kvorum/cluster/rescues", rescues)
     app.router.add_get(f"{api}/version", version)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/network/bridge", create_bridge)
+    app.router.add_post(f"{api}/kvorum/cluster/settings/key", key_file)
+    app.router.add_post(f"{api}/kvorum/cluster/settings/release", release)

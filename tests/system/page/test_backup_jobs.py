@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from fake_problems import problem
 from fake_rights import AUDITOR
 from page_steps import open_section, task_log
 from playwright.sync_api import Locator, Page, expect
@@ -67,3 +68,22 @@ def test_a_job_gets_a_second_place(page: Page, server: Any) -> None:
     dialog.get_by_role("button", name="Save").click()
     expect(page.get_by_role("region", name="Backup jobs")).to_contain_text("+ another node")
     assert server.world.backup_jobs["nightly"]["second-node"] == "auto"
+
+
+def test_a_new_job_saves_the_settings_and_root_gets_their_key(page: Page, server: Any) -> None:
+    dialog, jobs = open_tab(page, server), page.get_by_role("region", name="Backup jobs")
+    jobs.get_by_role("button", name="Add", exact=True).click()
+    expect(dialog.get_by_label("Also save the cluster's settings")).to_be_checked()
+    dialog.locator("button[type=submit]").click()
+    with page.expect_download() as download:
+        jobs.get_by_role("button", name="Download key file").click()
+    assert download.value.path().read_text() == '{"key": "secret"}'
+
+
+def test_a_restored_cluster_is_released_by_a_button(page: Page, server: Any) -> None:
+    server.world.problems.append(problem("settings-paused", "cluster", "HA is paused.", "warning"))
+    page.reload()
+    page.get_by_role("button", name="Release").click()
+    page.get_by_role("dialog").get_by_role("button", name="Release").click()
+    expect(task_log(page)).to_contain_text("released")
+    assert ("POST", "/kvorum/cluster/settings/release", {"forget": "0"}) in server.world.requests

@@ -1756,7 +1756,7 @@ export interface Answers {
       text: string;
     };
   };
-  "GET /kvorum/cluster/settings": { data: Array<{ archive: string; storage: string; time: number }> };
+  "GET /kvorum/cluster/settings": { data: Array<{ archive: string; storage: string }> };
   "POST /kvorum/cluster/settings/export": { data: null };
   "POST /kvorum/cluster/settings/key": { data: string };
   "POST /kvorum/cluster/settings/plan": { data: string };

@@ -4,6 +4,7 @@ import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { addJob, changeJob, jobPath, type BackupJob } from "../api/backupJobs";
 import { usePools } from "../api/pools";
+import { useProblemRows } from "../api/problems";
 import { useDigest } from "../api/digest";
 import { useStorageEntries } from "../api/storages";
 import { useText } from "../i18n/text";
@@ -49,7 +50,11 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   // A new job's proposal must not prune more than somebody has set for the storage.
   const proposed = entry?.["prune-backups"] ? "storage" : NEW_JOB.retention;
   const retention = choseRetention ? draft.retention : proposed;
-  const form: JobForm = { ...draft, retention, values: { ...draft.values, storage } };
+  const [choseSettings, setChoseSettings] = useState(job !== undefined);
+  const hasOlderNodes = useProblemRows().data?.some(({ code }) => code === "versions-differ") ?? false;
+  const usual = hasOlderNodes || draft.values.dumpdir ? "" : "1";
+  const settings = choseSettings ? (draft.values.settings ?? "") : usual;
+  const form: JobForm = { ...draft, retention, values: { ...draft.values, storage, settings } };
   const { errors, attempt, ...state } = useAttempt(
     "id",
     "vmid",
@@ -114,6 +119,15 @@ export function JobDialog({ cluster, job, onClose }: Props) {
       {form.retention === "rules" && (
         <RetentionFields rules={form.rules} onChange={(rules) => set({ rules })} />
       )}
+      <CheckField
+        {...flagProps("settings")}
+        label={t.settings.label}
+        description={t.settings.text}
+        onChange={(isOn) => {
+          setChoseSettings(true);
+          flagProps("settings").onChange(isOn);
+        }}
+      />
       <CheckField {...flagProps("restore-test")} label={t.restoreTestLabel} description={t.restoreTestText} />
       <SelectField
         {...fieldProps("node")}

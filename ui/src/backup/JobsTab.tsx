@@ -7,6 +7,7 @@ import { useVerdicts } from "../api/verdicts";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
+import { RemedyButton } from "../problems/RemedyButton";
 import { Dialog } from "../shell/Dialog";
 import { Failure, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
@@ -55,7 +56,14 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
     <div className="kv-stack">
       <Panel
         title={texts.title}
-        aside={<Act name={texts.add} refused={refused} onClick={() => setDialog({ action: "add" })} />}
+        aside={
+          <span className="kv-actions">
+            {jobs.data.some((job) => job.settings) && (
+              <RemedyButton remedy={{ kind: "keyFile" }} cluster={cluster} />
+            )}
+            <Act name={texts.add} refused={refused} onClick={() => setDialog({ action: "add" })} />
+          </span>
+        }
       >
         <Failure text={failure} />
         {jobs.data.length === 0 && <p className="kv-quiet">{texts.none}</p>}

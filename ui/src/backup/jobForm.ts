@@ -22,7 +22,7 @@ export const RULES = [
 ] as const;
 
 /** Settings that are on or off. Off is the default. */
-export const FLAGS = ["restore-test", "repeat-missed", "protected"] as const;
+export const FLAGS = ["restore-test", "repeat-missed", "protected", "settings"] as const;
 /** Settings that are texts or numbers, in the order of the form. */
 export const TEXTS = [
   ...["schedule", "storage", "second-node", "second-storage", "node", "mode", "compress", "comment"],

@@ -556,6 +556,8 @@ export const de: Dictionary = {
       clusterrefresh: "Auf allen Knoten nach Updates suchen",
       clustershutdown: "Cluster herunterfahren",
       clustervotes: "Stimmen von {id} ändern",
+      settingsrestore: "Cluster wiederherstellen",
+      settingsrelease: "Cluster freigeben",
       movein: "Umzug von Proxmox VE",
       moveinconfirm: "Umzug bestätigen",
       vzconvert: "Subvolumes kopieren",

@@ -90,6 +90,22 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
       "keep-yearly": "Jährliche",
     },
     restoreTestLabel: "Nach jedem Lauf eine Sicherung testen",
+    settings: {
+      label: "Auch die Einstellungen des Clusters sichern",
+      text: "Sie bringen einen verlorenen Cluster zurück. Die Schlüsseldatei gehört an einen anderen Ort.",
+      keyFile: "Schlüsseldatei herunterladen",
+      rootOnly: "Das darf nur root.",
+      release: {
+        name: "Freigeben",
+        title: "Wiederhergestellten Cluster freigeben?",
+        text: "HA startet seine Gäste, die Replikation läuft an, und alte Sicherungen werden wieder gelöscht. Die früheren Knoten müssen ausgeschaltet bleiben.",
+      },
+      giveUp: {
+        name: "Aufgeben",
+        title: "Fehlende Knoten und Gäste aufgeben?",
+        text: "Sie werden aus allen Jobs und Regeln entfernt. Ihre Festplatten und Sicherungen bleiben erhalten.",
+      },
+    },
     restoreTestText:
       "Die Sicherung wird als VM ohne Netzwerk wiederhergestellt, gestartet, geprüft und gelöscht. Jeder Lauf testet eine andere VM.",
     enabled: "Der Job ist aktiv",

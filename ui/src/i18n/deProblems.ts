@@ -49,6 +49,14 @@ export const deProblems: Shape<typeof enProblems> = {
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
     "files-set-aside":
       "Knoten {node} ist nach „pvecm adopt“ zurückgekommen, und die Konfiguration des Clusters hat seine eigene ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
+    "settings-key-unsaved":
+      "Ein verlorener Cluster lässt sich nur mit der aktuellen Schlüsseldatei wiederherstellen.|Laden Sie sie herunter, und bewahren Sie sie außerhalb des Clusters auf.",
+    "settings-paused":
+      "Seit der Wiederherstellung des Clusters ruhen HA, Replikation, Autostart und das Löschen alter Sicherungen.|Prüfen Sie die Gäste, und geben Sie den Cluster dann frei.",
+    "settings-waiting":
+      "Diese Knoten und Gäste fehlen seit der Wiederherstellung des Clusters: {names}.|Nehmen Sie die Knoten auf und wiederholen Sie die Wiederherstellung, oder geben Sie sie auf.",
+    "settings-ready":
+      "Alle Knoten und Gäste sind zurück, aber die Jobs und HA-Einträge der letzten warten noch.|Geben Sie sie frei.",
     "move-unconfirmed":
       "Die Gäste, die von {old} auf Knoten {node} umgezogen sind ({count}), sind noch gesperrt. Ihre Jobs und HA sind aus.|Stellen Sie sicher, dass der alte Server sie nicht mehr betreibt. Führen Sie dann auf {node} „pvenode move-in confirm“ aus.",
     "guest-disk-failed":

@@ -537,6 +537,8 @@ export const en = {
       clusterrefresh: "Check all nodes for updates",
       clustershutdown: "Shut down cluster",
       clustervotes: "Change votes of",
+      settingsrestore: "Restore the cluster",
+      settingsrelease: "Release the cluster",
       movein: "Move in from Proxmox VE",
       moveinconfirm: "Confirm the move",
       vzconvert: "Copy subvolumes",

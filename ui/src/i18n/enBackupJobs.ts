@@ -87,6 +87,22 @@ export const enBackupJobs = {
       "keep-yearly": "Yearly",
     },
     restoreTestLabel: "Test one backup after each run",
+    settings: {
+      label: "Also save the cluster's settings",
+      text: "They bring a lost cluster back. Keep their key file outside the cluster.",
+      keyFile: "Download key file",
+      rootOnly: "Only root may do this.",
+      release: {
+        name: "Release",
+        title: "Release the restored cluster?",
+        text: "HA starts its guests, replication resumes, and jobs remove old backups again. The former nodes must stay off.",
+      },
+      giveUp: {
+        name: "Give them up",
+        title: "Give up the missing nodes and guests?",
+        text: "They are removed from all jobs and rules. Their disks and backups stay.",
+      },
+    },
     restoreTestText:
       "The backup is restored as a VM without network, which is started, checked and deleted. Each run tests another VM.",
     enabled: "The job is enabled",

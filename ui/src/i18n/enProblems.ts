@@ -54,6 +54,10 @@ export const enProblems = {
     "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
     "node-offline": "|Start {node}, or check its network.",
     "certificate-renewal-failed": "|Remove the cause, then click Renew now.",
+    "settings-key-unsaved": "|Download it, and keep it outside the cluster.",
+    "settings-paused": "|Check the guests, then release the cluster.",
+    "settings-waiting": "|Join the nodes and repeat the restore, or give them up.",
+    "settings-ready": "|Release them.",
     "certificate-damaged": "|Order a new one, or install your own.",
     "certificate-expires": "|Install a new one, or let the node get its certificates by ACME.",
     "link-down":

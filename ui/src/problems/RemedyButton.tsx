@@ -1,6 +1,7 @@
 /** The button that mends a problem. It asks first if the remedy changes a setting. */
 
 import { useState } from "react";
+import { releaseCluster, saveKeyFile, useIsRoot } from "../api/clusterSettings";
 import { armHa, enableHaOn } from "../api/ha";
 import { createBridge } from "../api/problems";
 import { recoverFrom, runJob } from "../api/replication";
@@ -21,6 +22,7 @@ export interface Offer {
   name: string;
   /** The path and the privilege that the remedy needs. */
   right: [string, string];
+  rootOnly?: true;
   question?: { title: string; text: string };
   run: () => unknown;
 }
@@ -35,7 +37,8 @@ interface Props {
 export function RemedyButton({ remedy, cluster, subject }: Props) {
   const t = useText();
   const may = useRights();
-  const { name, right, question, run } = useOffer(remedy, cluster);
+  const isRoot = useIsRoot();
+  const { name, right, rootOnly, question, run } = useOffer(remedy, cluster);
   const [asking, setAsking] = useState(false);
   const { attempt, failure, working } = useAttempt();
   const submit = () =>
@@ -43,7 +46,8 @@ export function RemedyButton({ remedy, cluster, subject }: Props) {
       await run();
       setAsking(false);
     });
-  const lacks = may(...right) ? undefined : t.rights.lacks(right[1]);
+  const lacksRight = may(...right) ? undefined : t.rights.lacks(right[1]);
+  const lacks = rootOnly && !isRoot ? t.backupJobs.settings.rootOnly : lacksRight;
   return (
     <>
       {!question && failure !== undefined && (
@@ -94,6 +98,19 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
     }
     case "armHa":
       return { name: t.problems.armHa, right: ["/", "Sys.Console"], run: armHa };
+    case "keyFile":
+      return {
+        name: t.backupJobs.settings.keyFile,
+        right: ["/", "Sys.Modify"],
+        rootOnly: true,
+        run: saveKeyFile,
+      };
+    case "release":
+    case "giveUp": {
+      const { name, ...question } = t.backupJobs.settings[remedy.kind];
+      const run = async () => follow(await releaseCluster(remedy.kind === "giveUp"));
+      return { name, right: ["/", "Sys.Modify"], rootOnly: true, question, run };
+    }
     case "disable":
       return {
         name: t.problems.disable,

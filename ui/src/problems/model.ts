@@ -51,6 +51,8 @@ export type Remedy =
   | { kind: "enableHa"; nodes: string[] }
   | { kind: "armHa" }
   | { kind: "tryAgain"; vmids: number[] }
+  | { kind: "keyFile" }
+  | { kind: "release" | "giveUp" }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
   | { kind: "failOver"; vmid: number; node: string; job: string; seconds: number; excluded: string }
@@ -71,6 +73,8 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
     object.type === "guest" ? cluster.guests.find(({ vmid }) => String(vmid) === object.id) : undefined;
   if (code === "ha-off" && values.nodes) return { kind: "enableHa", nodes: splitList(String(values.nodes)) };
   if (code === "ha-disarmed") return { kind: "armHa" };
+  if (code === "settings-key-unsaved") return { kind: "keyFile" };
+  if (code.startsWith("settings-")) return { kind: code === "settings-waiting" ? "giveUp" : "release" };
   if (code === "no-bridge") return { kind: "bridge", node: object.id };
   if (code === "storage-unavailable" || code === "storage-package-missing")
     return { kind: "disable", storage: object.id };
@@ -117,6 +121,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(move-unconfirmed|root-without-password|sandbox-unavailable)$/, { node: "shell" }],
   [/^firewall-(unconfirmed|old-nodes)$/, { datacenter: "firewall" }],
   [/^firewall-/, { guest: "firewall", node: "firewall" }],
+  [/^settings-/, { datacenter: "backups" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],

@@ -135,7 +135,7 @@ class ClusterFacts:
     ha: Facts = field(default_factory=lambda: Facts({}, {}))
     """The nodes, resources and rules by which HA chooses."""
     is_current: bool = True
-    """Whether all nodes know second copies and the step ``test``."""
+    """Whether all nodes know second copies, backups of the settings and the step ``test``."""
 
 
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
@@ -401,6 +401,8 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
         settings["bwlimit"] = str(choices.bwlimit_kib_s)
     holders = _holders(guest, cluster, choices, storage)
     settings |= {"second-node": AUTO} if holders else {}
+    if job is None and cluster.is_current:
+        settings["settings"] = "1"
     steps = [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
         names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))

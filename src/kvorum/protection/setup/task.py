@@ -82,6 +82,11 @@ class Protecting:
             for guests in by_node.values():
                 group.create_task(self._protect_each(guests, log))
         if not self._failures:
+            schedules = (s for guest in self._plan.guests for s in guest.steps() if s.kind == "schedule")
+            if any(step.job is None and "settings" in step.settings for step in schedules):
+                log.line(
+                    "the job also saves the cluster's settings; keep their key elsewhere (pvecm settings key)"
+                )
             await self._log_verdict(log)
             return
         (label, first), *others = self._failures.items()
