@@ -101,7 +101,9 @@ def brief(rows: list[dict[str, Any]]) -> str:
 
 def _safeguards(row: dict[str, Any]) -> Iterator[str]:
     tested = "tested " if row.get("test", {}).get("code") == "test-passed" else ""
-    yield f"{tested}backup {sentence(row['backup'][0])}"
+    backup = row["backup"][0]
+    where = {"storage": backup["places"][0]} if backup.get("places") else {}  # another node's "local"
+    yield f"{tested}backup {sentence(backup | where)}"
     if nodes := [each["node"] for each in row["replica"] if "node" in each]:
         yield f"replica on {' and '.join(nodes)}"
     if row["ha"]:

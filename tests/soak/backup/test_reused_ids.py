@@ -13,7 +13,9 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.backup.vzdump.report import ProgressLines
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.storage import identities
+from kvorum.core.ids import VolumeId
+from kvorum.protection import held_disks
+from kvorum.storage import Storages, identities
 from kvorum.storage.errors import NoVolume
 from kvorum.store import Delete
 
@@ -76,6 +78,8 @@ async def test_backups_stay_with_their_vm(
         return await judged() == "backup-no-job"
 
     await eventually(has_backup)
+    kind = cluster["n1"].service(Storages).get(storage)
+    assert await held_disks.read(kind, VolumeId.parse(first), 100) == ("scsi0",)
     await cluster.run("DELETE", cluster.vm(100))
 
     assert await cluster.call("GET", "/cluster/nextid", user=ANN) == "100"

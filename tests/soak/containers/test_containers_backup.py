@@ -25,10 +25,13 @@ from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.containers import isolated
 from kvorum.container.volumes import devices
 from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.protection import held_disks
+from kvorum.storage import Storages
 
 pytestmark = needs_mounts
 CT, CONFIG, DUMP = "/nodes/n1/lxc/200", "nodes/n1/lxc/200.conf", "/nodes/n1/vzdump"
@@ -142,6 +145,9 @@ async def test_a_stopped_container_is_backed_up_pruned_and_tested(
 
     async with asyncio.timeout(30):  # sooner than a periodic listing
         await eventually(verdict_names_the_test)
+    assert "backup-lacks" not in str(await cluster.call("GET", "/kvorum/cluster/protection"))
+    kind = cluster["n1"].service(Storages).get("local")
+    assert set(await held_disks.read(kind, VolumeId.parse(backup["volid"]), 200)) == {"rootfs", "mp0"}
     with tarfile.open(file := next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         first = archive.getmember("./etc/first")
     assert first.uid == 0

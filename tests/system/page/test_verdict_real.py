@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import tempfile
 import time
@@ -16,7 +17,7 @@ from page_steps import go_to
 from playwright.sync_api import Browser, Locator, Page, expect
 from served_cluster import ServedCluster
 from skips import require_qemu
-from three_nodes import DEADLINE_S, ThreeNodes
+from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import Storages
@@ -28,10 +29,20 @@ LONG_MS = DEADLINE_S * 1000
 CONTENT = "/nodes/n1/storage/shared/content"
 
 
+def on_a_sound_host(path: str, parameters: dict[str, Any], answer: Any) -> Any:
+    """Leaves out the problems that depend on the machine that runs the test, such as its missing KVM."""
+    if not path.endswith("/cluster/problems"):
+        return answer
+    return [row for row in answer if re.match("node-offline|ha-|replica|backup-", row["code"])]
+
+
 @pytest.fixture
 def cluster() -> Iterator[ServedCluster]:
     require_qemu()
-    with tempfile.TemporaryDirectory() as folder, served_cluster.running(Path(folder)) as served:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        served_cluster.running(Path(folder), on_a_sound_host) as served,
+    ):
         served.run(protect(served.nodes))
         yield served
 
@@ -116,3 +127,33 @@ def test_each_green_mark_ends_with_what_it_stands_for(root: Page, cluster: Serve
     cluster.run(nodes["n3"].kill())
     expect_mark(mail, "on n3, which is offline", "problem")
     expect(summary.get_by_role("img", name="fine")).to_have_count(0, timeout=LONG_MS)
+
+
+def test_the_overview_answers_in_its_first_screen_and_is_short_after_a_failover(
+    root: Page, cluster: ServedCluster
+) -> None:
+    nodes, totals = cluster.nodes, root.get_by_role("region", name="Totals")
+    expect(totals).to_contain_text("1 of 2 protected", timeout=LONG_MS)
+    visit(root, "101")
+    root.get_by_role("button", name="Mark as not needed").click()
+    expect(root.get_by_role("button", name="Undo")).to_be_visible(timeout=LONG_MS)
+    go_to(root, "#/")
+    expect(totals).to_contain_text("2 of 2 protected", timeout=LONG_MS)
+
+    for vmid in (102, 103):  # n1 serves the page, so another node has to fail
+        cluster.run(nodes.create(vmid, "n3", name=f"app{vmid}", scsi0="local:0.01,format=qcow2"))
+        cluster.run(nodes.replicate(vmid, "n2"))
+        cluster.run(nodes.manage(vmid))
+    cluster.run(nodes["n3"].kill())
+    cluster.run(until(lambda: nodes.runs_on(102) == nodes.runs_on(103) == "n2"))
+    for text in ("4 of 4 running", "0 of 4 protected", "2 of 3 nodes online"):
+        expect(totals).to_contain_text(text, timeout=LONG_MS)
+    problems = root.get_by_role("region", name="Problems")
+    expect(problems).to_contain_text("n3", timeout=LONG_MS)
+    expect(root.locator(".kv-outages")).to_contain_text("103", timeout=LONG_MS)
+    at_most_150_words = re.compile(r"^[^A-Za-z]*([A-Za-z]\S*(\s[^A-Za-z]*|$)){0,150}$")
+    expect(root.get_by_role("main")).to_have_text(at_most_150_words, use_inner_text=True, timeout=LONG_MS)
+    for width, height in ((1280, 720), (390, 780)):
+        root.set_viewport_size({"width": width, "height": height})
+        for answer in (totals, problems.get_by_role("heading")):
+            expect(answer).to_be_in_viewport(ratio=1, timeout=LONG_MS)

@@ -285,6 +285,7 @@ def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None
 
     first, _, last = lines(verdict(TWINS), verdict(vmid=9000, layout=Layout(is_template=True), **BARE))
     assert first == "VM 100: backup from 2026-03-14 02:00 on n1 and n2, replica on n2, HA"
+    assert "02:00 on n3," in lines(verdict(stock({"n3/local": [BACKUP]})))[0]
     assert last == "1 of 1 protected. All is well."
     assert lines(
         verdict(stock({"n2/nas": [FAILED]})), verdict(vmid=101, **BARE), verdict(vmid=102, **BARE)

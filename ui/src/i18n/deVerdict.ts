@@ -8,7 +8,7 @@ export const deVerdict: VerdictText = {
   parts: { backup: "Sicherung", replica: "Replikat", ha: "HA" },
   failure: "Bei Ausfall",
   protect: (name) => `${name} absichern`,
-  waive: "Nicht nötig",
+  waive: "Als unnötig markieren",
   demand: "Rückgängig",
   toJobs: "Jobs ändern",
   toStorages: "Storage hinzufügen",

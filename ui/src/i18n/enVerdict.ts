@@ -88,7 +88,7 @@ export const enVerdict = {
   parts: { backup: "Backup", replica: "Replica", ha: "HA" },
   failure: "If its node fails",
   protect: (name: string) => `Protect ${name}`,
-  waive: "Not needed",
+  waive: "Mark as not needed",
   demand: "Undo",
   toJobs: "Change the jobs",
   toStorages: "Add a storage",
