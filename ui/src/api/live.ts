@@ -162,7 +162,9 @@ export const useGuestConfig = (guest: GuestPlace, enabled = true) =>
  */
 export function prefetchGuest(guest: GuestPlace): void {
   const queryKey = ["config", guest.vmid, guest.node];
-  void liveData.prefetchQuery({ queryKey, queryFn: () => readConfig(guestPath(guest)), ...RETRY_ELSEWHERE });
+  liveData
+    .query({ queryKey, queryFn: () => readConfig(guestPath(guest)), ...RETRY_ELSEWHERE })
+    .catch(() => undefined); // The view shows the error.
 }
 
 /** Returns a guest's settings. A container's raw lines become settings too, with a line for each value. */
