@@ -38,6 +38,7 @@ test.each([
   ["n2 has no KVM; see 'pvenode problems' there.", "n2 has no KVM."],
   ["Change the setting with 'qm set 100'.", "Change the setting."],
   ["Delete files, or run: pct resize 101 rootfs +4G", "Delete files"],
+  ["It is slow; run 'qm reboot 100'", "It is slow; reboot the guest"],
   ["Remove replicate=0 from it, or move it.", "Replicate it, or move it."],
 ])("%s", (text, shown) => expect(forPage(text)).toBe(shown));
 

@@ -21,6 +21,7 @@ const OPTIONS: readonly (readonly [RegExp, string])[] = [
   [/\bvm:(?=\d+\b(?!\/))/g, "VM "],
   [/\bct:(?=\d+\b(?!\/))/g, "CT "],
   [/\b(?:its )?max_replica_age\b/g, "HA's limit on the replica's age"],
+  [/\brun '(?:qm|pct) (reboot|resume|start|stop|unlock)(?: \d+)?'/g, "$1 the guest"],
   [/emove replicate=0 from/g, "eplicate"],
   [/with replicate=0/g, "without replication"],
   [/remove 'firewall=1' from the card/g, "turn off the card's firewall"],

@@ -17,6 +17,7 @@ import { acceptGaps } from "../api/warnings";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { bindMounts } from "../guest/mounts";
 import type { Refusal } from "../guest/refusal";
+import { forPage } from "../i18n/serverText";
 import { useLanguage, useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -198,7 +199,7 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
     <td>
       {sync && <div className={isOutOfSync(row) ? "kv-late" : undefined}>{sync}</div>}
       {state === "failed" ? (
-        <span className="kv-bad">{row.error}</span>
+        <span className="kv-bad">{forPage(row.error ?? "")}</span>
       ) : row.replica_state === "unknown" ? (
         <span className="kv-late">{t.unknown}</span>
       ) : (
