@@ -29,7 +29,7 @@ _PARTICULARS = frozenset(
 _OWN_CAUSE = re.compile(r"(disk|link|file-system|thin-pool|lvm|container-volume|clocks?)-(?!health|unsync).*")
 """The codes about one part of one node or guest. Two failing disks have two causes."""
 _DATA_AT_RISK = re.compile(
-    r"backup-(failed|test-failed|overdue|missing|package-missing)"
+    r"backup-(failed|copy-failed|test-failed|overdue|missing|package-missing)"
     r"|replication-failed|replica-(differed|outdated|not-in-sync|stalled|unannounced|kept)"
     r"|guest-disk-(failed|errors)"
     r"|ha-(unprotected|old-replica)|disk-(failing|silent|damaged|pool-degraded)|storage-full"

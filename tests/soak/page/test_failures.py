@@ -261,3 +261,17 @@ def test_one_fault_of_several_nodes_is_one_row_with_a_button_for_each(page: Page
     third = panel.get_by_role("listitem").filter(has_text="Node pve3 has no bridge.").last
     third.get_by_role("button", name="Create bridge").click()
     expect(page.get_by_role("dialog")).to_contain_text("Create a bridge on pve3?")
+
+
+def test_a_failed_rescue_is_red_and_can_be_tried_again(page: Page, server: Any) -> None:
+    server.world.ha.resources = {"vm:102": {"state": "error"}}
+    cause = {"code": "recovery-policy-failed", "values": {"vmid": 200, "nodes": "pve, pve"}}
+    server.world.ha.failures = [{"kind": "ha", "guests": [200], "message": "ct:200 did not", "cause": cause}]
+    rescue = {"vmid": 102, "source": "pve3", "node": "pve2", "lost": 0}
+    page.route("**/cluster/rescues", lambda route: route.fulfill(json={"data": [rescue]}))
+    page.reload()
+    banner = page.locator(".kv-outages.pf-m-danger")
+    expect(banner).to_contain_text("102 mail could not start.")
+    expect(page.locator("dd.kv-bad")).to_have_text("CT 200 could not start on pve. HA has given up.")
+    with page.expect_request("**/102/status/start"):
+        banner.get_by_role("button", name="Try again").click()

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 from three_nodes import Task, ThreeNodes, until
 
+from kvorum.backup.twins.copier import Copier
 from kvorum.backup.twins.debts import Twins
 from kvorum.core.features import SECOND_COPIES, NodeVersions
+from kvorum.notifications import outages
 from kvorum.storage import Storages
 from kvorum.storage.model import StorageStatus
 
@@ -70,8 +73,19 @@ async def test_a_node_that_was_off_catches_up_but_takes_no_damaged_backup(three_
     good, damaged = files(nodes, "n1")
     os.truncate(folder(nodes, "n1") / damaged, 500_000)
     await nodes["n1"].restart_daemon()
+    copy, shown = Copier.copy, set[tuple[str, object]]()
+
+    async def watched(*arguments: Any, **options: Any) -> Any:
+        shown.update(
+            (each.code, each.values["awaits"]) for each in await nodes["n1"].service(Twins).problems()
+        )
+        return await copy(*arguments, **options)
+
+    nodes.patch.setattr(Copier, "copy", watched)
+    await until(lambda: nodes["n1"].store.published(outages.KEY))
     await nodes["n2"].boot()
     await until(lambda: not owed(nodes))
+    assert ("backup-catching-up", "n2") in shown
     assert files(nodes, "n2") == [good] and not files(nodes, "n2", "*.part")
     rows = await nodes.call("GET", "/nodes/n1/storage/local/content")
     assert [row.get("verification", {}).get("state") for row in rows] == [None, "failed"]

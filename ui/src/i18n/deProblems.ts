@@ -232,6 +232,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "cluster-update-unreadable":
       "Die Datei /etc/pve/cluster-update.json ist beschädigt oder stammt von einer neueren Version.|Verwenden Sie einen Knoten mit der neuesten Version von Kvorum, oder löschen Sie die Datei.",
     "node-returning": "Knoten {node} ist zurück und holt auf.|Das erledigt sich von selbst.",
+    "backup-catching-up": "Knoten {awaits} erhält die verpassten Backups.|Das erledigt sich von selbst.",
     "replica-catching-up":
       "Das Replikat von {guest} auf {target} holt auf, {percent} %.|Das erledigt sich von selbst.",
     "replica-stalled":

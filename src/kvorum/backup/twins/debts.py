@@ -25,7 +25,7 @@ from kvorum.backup.twins.writer import Impossible
 from kvorum.backup.vzdump.options import BackupOptions, Second
 from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -33,6 +33,7 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.core.sections import Section
 from kvorum.interface import TaskLog, Work
+from kvorum.notifications import outages
 from kvorum.storage import Storages, Volume, identities, statistics
 from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups, reclaim
@@ -67,6 +68,8 @@ class _Open:
     error: str = ""
     failures: int = 0
     due: float = 0.0
+    awaits: str = ""
+    """The second node, if it had only just returned at the last attempt, and no other fault is known."""
 
 
 class Twins:
@@ -140,15 +143,23 @@ class Twins:
     async def problems(self) -> list[Problem]:
         """Returns one entry for each second place to which copies fail. One that is off has its own entry."""
         failed = (each for each in self._open.values() if each.error)
-        node, reasons = self._store.node, {each.debt.options.second: each.error for each in failed}
+        node, places = self._store.node, {each.debt.options.second: each for each in failed}
+        returned = {each.awaits for each in self._open.values() if each.awaits and each.is_busy}
         return [
             Problem(
                 code="backup-copy-failed", severity=Severity.WARNING, object=Object.cluster(),
-                message=f"Backups of node {node} lack their second copy: {reason}.",
+                message=f"Backups of node {node} lack their second copy: {each.error}.",
                 remedy="Mend the cause, or change the job. The node then catches up by itself.",
-                values={"node": node, "reason": reason},
+                values={"node": node, "reason": each.error, "awaits": each.awaits},
             )
-            for reason in reasons.values()
+            for each in places.values()
+        ] + [
+            Problem(
+                code="backup-catching-up", severity=Severity.NOTICE, object=Object.cluster(),
+                message=f"Node {other} is getting the backups that it has missed.",
+                remedy="This ends by itself.", values={"awaits": other},
+            )
+            for other in sorted(returned)
         ]  # fmt: skip
 
     async def _catch_up(self) -> float | None:
@@ -232,6 +243,11 @@ class Twins:
     async def _pay_to(self, place: Place, debts: list[_Open], log: TaskLog) -> None:
         """Raises the first error. After a failure, it goes on with the next guest, which may be smaller."""
         entry, errors = self._storages.config().get(place.storage), dict[int, KvorumError]()
+        returned = place.node if place.node in outages.starting(self._store) else ""
+        for each in debts:
+            each.awaits = returned
+        if returned:
+            self.changed.notify()
         # The newest backup matters most, but a backup server takes none that is older than its last one.
         for each in reversed(debts) if has_files(entry) else debts:
             if place.node not in ready_nodes(self._store):
@@ -295,6 +311,7 @@ class Twins:
 
     def _fail(self, debts: Collection[_Open], error: KvorumError) -> None:
         for each in debts:
+            each.awaits = each.awaits if isinstance(error, Unreachable) else ""
             each.due = clock.now() + RETRY_S[min(each.failures, len(RETRY_S) - 1)]
             each.error, each.failures = str(error), each.failures + 1
         self.changed.notify()
