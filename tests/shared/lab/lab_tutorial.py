@@ -38,13 +38,15 @@ def offer_the_labs_guest_as_debian(cluster: Cluster) -> None:
     cluster.until("n1", "ss -ltn | grep -q :8087")
 
 
-def dialogue_of(lab: Lab, example: Shown) -> Sequence[tuple[str, str]]:
-    """Returns the questions of a command, with the answers that the page gives."""
+def dialogue_of(lab: Lab, example: Shown, ntfy: str = "") -> Sequence[tuple[str, str]]:
+    """Returns the questions of a command, with the answers that the page gives. ``ntfy`` is a server."""
     if example.text.startswith("pvecm qdevice setup"):
         return [("(yes/no)? ", "yes"), ("password of root@", lab.password)]
     if example.text != "pvenode setup":
         return []
-    create = [("Cluster (", "create"), ("Name of the cluster [home]", ""), ("Send problems to", "")]
+    create = [("Cluster (", "create"), ("Name of the cluster [home]", "")]
+    phone = [("Send problems to", "ntfy"), ("Topic", ""), ("Server", ntfy), ("Token", "")]
+    create += phone if ntfy else [("Send problems to", "")]
     join = [
         ("Cluster (", "join"),
         ("Address of a server", address(lab, "n1", 0)),
@@ -55,11 +57,12 @@ def dialogue_of(lab: Lab, example: Shown) -> Sequence[tuple[str, str]]:
     return [("Name of this server", example.node), *cluster, ("Carry it out", "yes")]
 
 
-def run(lab: Lab, example: Shown) -> None:
+def run(lab: Lab, example: Shown, ntfy: str = "") -> None:
     command = example.text.replace("192.0.2.10", plan.address(0, plan.PLAIN_FIRST))
     deadline = time.monotonic() + WAIT_S * example.text.startswith(LOOKING)
+    dialogue = dialogue_of(lab, example, ntfy)
     while True:
-        status, screen = converse(lab, MACHINES[example.node], command, dialogue_of(lab, example), WAIT_S)
+        status, screen = converse(lab, MACHINES[example.node], command, dialogue, WAIT_S)
         missing = missing_line(example.output, screen.splitlines())
         if not (status or missing):
             return

@@ -1,7 +1,7 @@
 """Follows the tutorial on two test servers with OpenZFS and a QDevice, and then adds a synchronous job.
 
 An emulated server would compile ZFS for hours, so it boots with ZFS installed.
-The catalogue's ``debian`` is the counting guest, which has no network.
+The catalogue's ``debian`` is the counting guest, which has no network and no files to get back.
 """
 
 from __future__ import annotations
@@ -63,6 +63,7 @@ class Site:
 
     def reworded(self, text: str) -> str:
         text = re.sub(r"\bn([12])\b", r"s\1", text).replace("192.0.2.10", self.vote.address)
+        text = text.replace("tested backup", "backup")  # Protect boots no disk that is nearly empty
         return text + SMALL * text.startswith("qm launch")
 
     def dialogue(self, example) -> list[tuple[str, str]]:

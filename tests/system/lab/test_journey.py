@@ -210,4 +210,4 @@ def test_two_servers_keep_their_guests_through_the_tutorial_and_beyond(make_lab:
         start = time.monotonic()
         step(site)
         print(f"{step.__name__.replace('_', ' ')}: {time.monotonic() - start:.0f} s", flush=True)
-    assert not site.unread
+    assert list(site.unread) == [10]  # libguestfs is slow without KVM, so only test_tutorial.py runs it
