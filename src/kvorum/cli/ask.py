@@ -45,7 +45,7 @@ def confirmed_values(
         confirm = parameter.confirm
         if confirm is None or parameter.name in supplied:
             continue
-        if any(name not in supplied and method.parameters[name].default is None for name in confirm.given):
+        if any(name not in supplied and method.parameters[name].required for name in confirm.given):
             continue
         if any(name in supplied for name in parameter.unless):
             continue

@@ -179,7 +179,7 @@ async def release(ctx: Context, p: Release) -> Work:
             log.line(line)
         await restoring.enable_ha(ctx, log)
 
-    return Work("settingsrelease", "", run)
+    return Work("settingsrelease", "", run, result="the cluster is released")
 
 
 @method("GET", saving.PATH, permission=NodeOnly(), where=Where.NODE, protected=True)

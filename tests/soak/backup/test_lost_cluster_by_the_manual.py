@@ -22,7 +22,6 @@ def follow(site: Cluster, node: str, *beginnings: str) -> None:
         (example,) = (each for each in shown if each.text.startswith(beginning))
         dialogue = [("(yes/no)? ", "yes")] if "restore" in beginning else []
         status, screen = converse(site.lab, node, example.text, dialogue, WAIT_S)
-        print(screen)
         assert status == 0 and not missing_line(example.output, screen.splitlines()), screen
 
 

@@ -7,11 +7,14 @@ import socket
 import ssl
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from memory_store import MemoryStore
 
 from kvorum.access import read_users
+from kvorum.cli.ask import confirmed_values
+from kvorum.cli.table import Table
 from kvorum.cluster.keys import certificates
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.corosync import ConfiguredNode
@@ -236,3 +239,10 @@ def test_each_file_of_a_guest_waits_for_it_or_is_left_behind() -> None:
         if "{vmid}" in file.path and not file.path.startswith("nodes/"):
             path = file.path.format(vmid=100)
             assert adoption.STATE.fullmatch(path) or adoption._OF_ANY_GUEST.fullmatch(path), path
+
+
+def test_the_command_shows_its_plan_without_any_option(capsys: pytest.CaptureFixture[str]) -> None:
+    method = Table.load().entry("pvecm", "settings restore").method
+    client = Mock(call=Mock(return_value="the plan"))
+    assert confirmed_values(method, {"keyfile": "key"}, client, lambda question: "yes") == {"yes": "1"}
+    assert capsys.readouterr().out == "the plan\n"
