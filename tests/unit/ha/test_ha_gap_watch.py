@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
+import pytest
 from driven_clock import elapse
 from memory_store import MemoryStore
 
@@ -18,8 +20,10 @@ from kvorum.ha import closing
 from kvorum.ha.model import Mode
 from kvorum.ha.outlook.gap_watch import GapWatch
 from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
-from kvorum.ha.outlook.protection import Gaps
+from kvorum.ha.outlook.protection import Gap, Gaps, Kind
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
+from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.store import Member, Membership
 
 DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"
@@ -140,3 +144,20 @@ async def test_a_self_tests_vm_has_no_gaps() -> None:
     assert "can't start on another node" in warnings()[0] and gaps.of_guest(vmid)
     await cluster.write(f"selftest/{vmid}-{vmid}.json", "{}")
     assert not (warnings() or gaps.find() or gaps.of_guest(vmid))
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "count"),
+    [("stopped", "catching-up", 0), ("stopped", "alone", 1), ("in-sync", "catching-up", 1)],
+)
+async def test_a_start_does_not_warn_of_a_replica_that_is_coming_into_sync(
+    monkeypatch: pytest.MonkeyPatch, before: str, after: str, count: int
+) -> None:
+    cluster, state = Cluster("n1", "n2", "n3"), before
+    await cluster.vote(3)
+    gap = Gap("too-old", "It is not in sync.", kind=Kind.STAYS_OFF, sid="vm:100", node="n1")
+    monkeypatch.setattr(Gaps, "of_guest", Mock(side_effect=[[], [gap]]))
+    prospects = Mock(replicas=lambda vmid: [Freshness("100-0", 100, "n2", 1, sync=Report(SyncState(state)))])
+    warnings = GapWatch(cluster, prospects, print).begin(Mock(), [100])
+    state = after
+    assert len(warnings()) == count

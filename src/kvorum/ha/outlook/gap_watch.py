@@ -23,6 +23,7 @@ from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import Context
 from kvorum.replication.jobs.freshness import Unusable
+from kvorum.replication.sync.reports import SyncState
 from kvorum.store import File, Store
 
 log = logging.getLogger(__name__)
@@ -80,24 +81,7 @@ class GapWatch:
             is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
             return (replace(gap, message="The cause is another guest.") if is_hidden else gap).warning
 
-        owners_before = owners(self._store.guests())
-
-        def is_passing(gap: Gap) -> bool:
-            """After a migration to a job's target, the old node announces its replica a moment later."""
-            old_node = owners_before.get(gap.vmid, gap.node)
-            if (
-                gap.code != Cause.REPLICA
-                or old_node == gap.node
-                or not self._store.membership.is_online(old_node)
-            ):
-                return False
-            return any(
-                replica.node in (old_node, gap.node)
-                and replica.unusable is Unusable.NO_POINT
-                and not replica.neglect
-                for replica in self._prospects.replicas(gap.vmid)
-            )
-
+        is_passing = self._passing(named)
         members = self._store.membership
 
         def compare() -> list[str]:
@@ -114,6 +98,35 @@ class GapWatch:
             return new
 
         return compare
+
+    def _passing(self, vmids: Sequence[int]) -> Callable[[Gap], bool]:
+        """Returns the test for the gaps that end by themselves after the call that begins now."""
+        owners_before, replicas = owners(self._store.guests()), self._prospects.replicas
+
+        def has_state(vmid: int, state: SyncState) -> bool:
+            return any(each.sync and each.sync.state is state and not each.neglect for each in replicas(vmid))
+
+        stopped = {vmid for vmid in vmids if has_state(vmid, SyncState.STOPPED)}
+
+        def is_passing(gap: Gap) -> bool:
+            if gap.code == Cause.TOO_OLD:  # a VM comes into sync a moment after its start
+                return gap.vmid in stopped and has_state(gap.vmid, SyncState.CATCHING_UP)
+            # After a migration to a job's target, the old node announces its replica a moment later.
+            old_node = owners_before.get(gap.vmid, gap.node)
+            if (
+                gap.code != Cause.REPLICA
+                or old_node == gap.node
+                or not self._store.membership.is_online(old_node)
+            ):
+                return False
+            return any(
+                replica.node in (old_node, gap.node)
+                and replica.unusable is Unusable.NO_POINT
+                and not replica.neglect
+                for replica in replicas(gap.vmid)
+            )
+
+        return is_passing
 
     async def _look(self) -> float | None:
         """Log the gaps that have appeared since HA has had resources."""
