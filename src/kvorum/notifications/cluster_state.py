@@ -57,7 +57,7 @@ class LostQuorum:
 
     def __init__(self) -> None:
         self._since: float | None = None
-        self._reported = False
+        self.is_reported = False
 
     def should_report(self, membership: Membership, node: str, now: float) -> bool:
         """Returns whether this node should report the loss of quorum now.
@@ -65,12 +65,12 @@ class LostQuorum:
         The result is true only once per loss, after the loss has lasted for ``LOST_AFTER_S``.
         """
         if membership.quorate:
-            self._since, self._reported = None, False
+            self._since, self.is_reported = None, False
             return False
         self._since = now if self._since is None else min(self._since, now)
-        if self._reported or not is_lowest(membership, node) or now - self._since < LOST_AFTER_S:
+        if self.is_reported or not is_lowest(membership, node) or now - self._since < LOST_AFTER_S:
             return False
-        self._reported = True
+        self.is_reported = True
         return True
 
 
@@ -83,6 +83,12 @@ def quorum_lost(node: str, membership: Membership) -> Event:
         {"hostname": node},
         {"node": node, "missing": ", ".join(missing), "reason": membership.reason},
     )
+
+
+def quorum_back(node: str, membership: Membership) -> Event:
+    """Returns the all-clear of a node that has reported its loss of quorum."""
+    missing = ", ".join(member.name for member in membership.members if not member.online)
+    return Event("quorum-back", "info", {"hostname": node}, {"node": node, "missing": missing}, ends="error")
 
 
 def node_lost(names: Sequence[str], membership: Membership) -> Event:

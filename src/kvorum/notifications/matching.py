@@ -36,6 +36,8 @@ def targets_of(
 
 def _has_heard(matcher: Entry, node: str, notification: Notification, moment: datetime.datetime) -> bool:
     """Returns whether a matcher reports the loss of ``node``, and does not name the notification's type."""
+    if matcher.all("match-calendar"):  # the loss may have been outside its hours
+        return False
     for text in () if matcher.flag("invert-match") else matcher.all("match-field"):
         try:
             if text.partition(":")[2].startswith("type=") and field_rule(text)(notification, moment):

@@ -15,6 +15,12 @@ from kvorum.store import Membership, Store
 KEY = "outages"
 STARTUP_S = 180.0
 """How long a node may take from its return to the cluster until all its services work."""
+STALL_S = 900.0
+"""How long a copy, or a node's return, may make no progress."""
+RELAPSES = 4
+"""A node is unstable if it fails so often again while it starts, and has done that for ``STALL_S``."""
+_UNSTABLE = "!"
+"""Precedes the published name of such a node."""
 
 
 def absent(store: Store) -> set[str]:
@@ -23,9 +29,19 @@ def absent(store: Store) -> set[str]:
 
 
 def starting(store: Store) -> set[str]:
-    """Returns the nodes that have returned within the last ``STARTUP_S``."""
-    named = b" ".join(store.published(KEY).values()).decode(errors="replace").split()
-    return set(named).intersection(store.membership.online)
+    """Returns the nodes that have returned within the last ``STARTUP_S``, except the unstable ones."""
+    named = _published(store)
+    return {node for node in named.intersection(store.membership.online) if _UNSTABLE + node not in named}
+
+
+def unstable(store: Store) -> list[str]:
+    """Returns the nodes that keep failing. Each of their outages may be too short to be reported."""
+    named = _published(store)
+    return [node for node in store.membership.nodes if _UNSTABLE + node in named]
+
+
+def _published(store: Store) -> set[str]:
+    return set(b" ".join(store.published(KEY).values()).decode(errors="replace").split())
 
 
 def excused(store: Store) -> set[str]:
@@ -39,6 +55,13 @@ class Outages:
     def __init__(self) -> None:
         self._ends: dict[str, float] = {}
         self._seen = set[str]()
+        self._relapses: dict[str, tuple[int, float, float]] = {}
+        """Their number in each outage, and the times of the first and of the last one."""
+
+    def is_unstable(self, node: str) -> bool:
+        """See ``RELAPSES``."""
+        count, first, last = self._relapses.get(node, (0, 0.0, 0.0))
+        return count >= RELAPSES and last - first >= STALL_S
 
     def step(self, membership: Membership, now: float) -> dict[str, float]:
         """Returns the seconds that are left of each outage. They are infinite while its node is offline."""
@@ -46,12 +69,17 @@ class Outages:
         self._seen |= online
         # A minority is itself the side that is away, and so is a node that has just booted.
         if membership.quorate or (2 * len(online) >= len(nodes) and nodes <= self._seen):
-            self._ends |= dict.fromkeys(nodes - online, math.inf)
+            for node in nodes - online:
+                if now < self._ends.get(node, now) < math.inf:
+                    count, first, _ = self._relapses.get(node, (0, now, now))
+                    self._relapses[node] = count + 1, first, now
+                self._ends[node] = math.inf
         self._ends = {
             node: min(end, now + STARTUP_S) if node in online else end
             for node, end in self._ends.items()
             if node in nodes and end > now
         }
+        self._relapses = {node: each for node, each in self._relapses.items() if node in self._ends}
         return {node: end - now for node, end in self._ends.items()}
 
 
@@ -62,7 +90,8 @@ def publisher(store: Store) -> Reconciler:
     async def step() -> float | None:
         nonlocal published
         left = outages.step(store.membership, clock.now())
-        if (value := " ".join(sorted(left)).encode()) != published:
+        names = (_UNSTABLE * outages.is_unstable(node) + node for node in sorted(left))
+        if (value := " ".join(names).encode()) != published:
             store.keep_published(KEY, value or None)
             published = value
         return min(left.values(), default=None)

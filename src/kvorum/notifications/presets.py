@@ -122,12 +122,13 @@ def _at_secret_url(values: Values) -> Target:
 
 def _ntfy(notification: Notification, secrets: Values) -> Post:
     """docs.ntfy.sh/publish: JSON goes to the server's root. A message has up to 4,096 bytes."""
-    is_test = notification.fields.get("type") == "test"  # below priority 3, a phone shows no banner
+    # Below priority 3, a phone shows no banner.
+    is_awaited = notification.fields.get("type") in ("test", "node-back", "quorum-back")
     content = {
         "topic": secrets["topic"],
         "title": _fit(notification.title, 250, _json_bytes).replace("\n", " "),
         "message": _fit(notification.message.strip() or notification.title, 4000, _json_bytes),
-        "priority": 3 if is_test else {"info": 2, "error": 4}.get(notification.severity, 3),
+        "priority": 3 if is_awaited else {"info": 2, "error": 4}.get(notification.severity, 3),
     }
     return Post("/", content, {"Authorization": f"Bearer {secrets['token']}"} if "token" in secrets else {})
 

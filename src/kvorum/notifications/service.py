@@ -51,8 +51,11 @@ def _members(store: Store, lost: cluster_state.LostNodes, notifier: Notifier) ->
     async def look() -> float | None:
         # The condition "node-lost" can miss a return: node 2 stops checking as soon as node 1 is back.
         lost.forget_online(store.membership)
+        is_back = quorum.is_reported and store.membership.quorate
         if quorum.should_report(store.membership, store.node, time.time()):
             await notifier.notify(cluster_state.quorum_lost(store.node, store.membership))
+        elif is_back:
+            await notifier.notify(cluster_state.quorum_back(store.node, store.membership))
         return None if store.membership.quorate else INTERVAL_S
 
     return Reconciler("lost quorum", look, on=[store.watch_membership])
@@ -62,6 +65,10 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
     async def nodes(reported: Collection[str], now: float) -> Collection[str]:
         return lost.check(store.membership, reported, now)
 
+    def told(node: str) -> str:
+        """``NODE_BACK`` alone may be left from an earlier loss, and ``fencing`` alone is a planned one."""
+        return node if all(node in conditions.reported(name) for name in ("fencing", NODE_BACK)) else ""
+
     async def storages(reported: Collection[str], now: float) -> Collection[str]:
         return cluster_state.full_storages(read_records(store), reported)
 
@@ -70,7 +77,7 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
         nodes,
         lambda names: cluster_state.node_lost(names, store.membership),
         node_of=lambda name: name,
-        follows=lambda name: name if name in conditions.reported(NODE_BACK) else "",
+        follows=told,
         while_=lambda: store.membership.online != store.membership.nodes,
     )
     conditions.add(

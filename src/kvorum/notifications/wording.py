@@ -149,6 +149,10 @@ Not answering: {{missing}}
 Start the missing nodes. Run "pvecm status" to see which nodes are needed.
 """,
     ),
+    "quorum-back": (
+        "Node '{{node}}' has quorum again",
+        "Changes and starts work again.{{#if missing}} Still not answering: {{missing}}{{/if}}\n",
+    ),
     "ha-error": (
         "{{guest}} {{#if start}}could not start{{else}}can't be kept running{{/if}}",
         """\
@@ -262,6 +266,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "ha-recovered": ("failed-node", "count", "guests"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
+    "quorum-back": ("node", "missing"),
     "ha-error": ("vmid", "guest", "node", "start", "guests"),
     "node-back": ("node", "protected", "problems"),
     "guest-crashed": ("vmid", "guest", "node", "time", "reason", "details", "count"),

@@ -116,6 +116,19 @@ def _silent(node: str) -> Problem:
     )
 
 
+def unstable(node: str) -> Entry:
+    """Returns the entry for a node that fails again and again."""
+    problem = Problem(
+        code="node-unstable",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} keeps leaving the cluster.",
+        remedy=f"Check the network of {node}, and read its journal to see whether it reboots.",
+        values={"node": node},
+    )
+    return Entry(problem, (node,))
+
+
 def ha_off(nodes: Iterable[str], *, has_manager: bool) -> Iterator[Entry]:
     """Yields one entry for the nodes that lack HA's services, if there are any."""
     if nodes := tuple(sorted(nodes)):

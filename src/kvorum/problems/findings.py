@@ -77,6 +77,7 @@ def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     measured = watch.decode({n: data for n, data in store.published(watch.KEY).items() if n in online})
     measured |= {node: watch.Report() for node in sorted(online - measured.keys())}
     yield from cluster.reported(store.node, membership, versions, reports)
+    yield from map(cluster.unstable, outages.unstable(store))
     yield from _of_ha(store, online)
     yield from cluster.versions_differ(versions)
     yield from cluster.faulty_links(measured)

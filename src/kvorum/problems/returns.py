@@ -12,11 +12,15 @@ from kvorum.problems import report
 from kvorum.problems.causes import RETURNING, Cause, by_cause, risks_data
 from kvorum.problems.findings import has_ha, listed, surroundings
 from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY
 from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
 
 CALM_S = 1.5 * TICK_S
 """For so long, nothing may have waited for the node. Each check has then run since its return."""
 MAX_LINES = 5
+_OF_FAILOVER = ("ha-", "node-", "qdevice-", "no-watchdog", "api-port-", "fence-agent-", "check-", "report-")
+"""The beginnings of the codes that stand in a failover's way, or that hide other problems."""
 
 
 class Returns:
@@ -31,7 +35,8 @@ class Returns:
         """Returns those of the lost ``nodes`` whose failure is not over yet."""
         ids = {cause.id for cause in causes}
         since = self._calm_since if 0 <= now - self._last_look <= 6 * TICK_S else {}
-        calm = [node for node in nodes if ids.isdisjoint([f"node-offline:{node}", f"{RETURNING}:{node}"])]
+        is_mending = any(id.startswith(RETURNING) for id in ids)  # the message speaks for all guests
+        calm = [node for node in nodes if not is_mending and f"node-offline:{node}" not in ids]
         self._calm_since, self._last_look = {node: since.get(node, now) for node in calm}, now
         self._left = [
             cause.entries[0].problem
@@ -49,8 +54,9 @@ class Returns:
 
 def _weakens(problem: Problem) -> bool:
     """Returns whether "protected again" would be untrue, or can't be known."""
-    is_about_failover = problem.code.startswith(("ha-", "node-", "qdevice-", "no-watchdog", "api-port-"))
-    return risks_data(problem) or (is_about_failover and problem.severity is not Severity.NOTICE)
+    if problem.severity is not Severity.WARNING:
+        return problem.severity is Severity.ERROR
+    return risks_data(problem) or problem.code.startswith(_OF_FAILOVER)
 
 
 def register(conditions: Conditions, store: Store) -> None:
@@ -60,6 +66,8 @@ def register(conditions: Conditions, store: Store) -> None:
     async def find(lost: Collection[str], now: float) -> Collection[str]:
         if not (members := [node for node in lost if node in store.membership.nodes]):
             return returns.step((), (), now)
+        if store.published(CATCH_UP_KEY).keys() & node_versions(store).too_old("0.5"):
+            return members  # such a node has no entry for a replica that catches up
         findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
         return returns.step(members, by_cause(findings, surroundings(store)), now)
 

@@ -52,7 +52,8 @@ def make_reporter(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliv
         raise AssertionError
 
     deliveries = Deliveries(root, never, TargetStates(root / "states", store), print)
-    senders = Senders(store, "n1.example.com", root / "no-sendmail")
+    (root / "sendmail").touch()  # without it, the built-in target rests
+    senders = Senders(store, "n1.example.com", root / "sendmail")
     return BackupReporter(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
 
 

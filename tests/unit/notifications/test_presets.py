@@ -82,7 +82,7 @@ async def test_the_public_services_are_the_defaults() -> None:
 async def test_a_test_makes_the_phone_ring_but_other_information_does_not() -> None:
     await (node := Node()).add("ntfy", topic="a")
     target = configuration(node.store).targets["phone"]
-    for type, priority in (("test", 3), ("vzdump", 2)):  # ntfy shows no banner below 3
+    for type, priority in (("test", 3), ("node-back", 3), ("vzdump", 2)):  # no banner below 3
         request = webhook.request(target, Notification("Hello", "", "info", 0, {"type": type}))
         assert json.loads(request.body or b"")["priority"] == priority
 

@@ -6,20 +6,24 @@ import datetime
 import math
 import sys
 from collections.abc import Collection
+from unittest.mock import Mock
 
+import msgspec
 import pytest
 from problem_world import Cluster, rows, with_guests
 from unit.problems.test_problem_causes import entry, failed, groups
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.problems import listing
+from kvorum.core.features import Advertised
 from kvorum.core.problems import Object, Severity
-from kvorum.notifications import Event, outages, wording
-from kvorum.notifications.conditions import Conditions
+from kvorum.notifications import Event, cluster_state, outages, service, wording
+from kvorum.notifications.conditions import FILE, Conditions
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.matching import targets_of
 from kvorum.notifications.model import Notification
 from kvorum.problems import returns
+from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY
 
 GUEST = Object.guest(100)
 UNPROTECTED = entry("ha-unprotected", GUEST, vmid=100, cause="replica")
@@ -90,6 +94,7 @@ async def test_a_terminal_shows_causes_and_a_pipe_entries(
         ("match-field exact:type=replication,fencing,node-lost", True),
         ("match-field regex:type=^repl", True),
         ("match-field exact:hostname=n1", True),
+        ("match-calendar 0:00-8:00", True),
     ],
 )
 def test_a_consequence_reaches_who_names_its_type_or_misses_its_cause(rule: str, gets_it: bool) -> None:
@@ -146,3 +151,69 @@ async def test_a_consequence_that_outlasts_its_outage_is_news(cluster: Cluster) 
     assert await reporter.news() == [] and len(reporter.events) == 1
     reporter.follows = ""
     assert len(await reporter.news()) == 1
+
+
+@pytest.mark.parametrize(
+    ("code", "severity"),
+    [
+        ("storage-unavailable", Severity.ERROR),
+        ("check-hangs", Severity.WARNING),
+        ("fence-agent-missing", Severity.WARNING),
+    ],
+)
+async def test_a_fault_or_a_doubt_rules_out_protected_again(
+    cluster: Cluster, code: str, severity: Severity
+) -> None:
+    cluster.reports("n3", entry(code, Object.node("n3"), severity))
+    assert (await Reporter(cluster, "node-lost").news())[-1] == "Node 'n3' is back, but problems remain"
+
+
+async def test_the_all_clear_waits_for_another_node_that_catches_up(cluster: Cluster) -> None:
+    cluster.reports("n1", entry("replica-catching-up", GUEST, Severity.NOTICE, awaits="n2"))
+    assert len(await Reporter(cluster, "node-lost").news()) == 1
+
+
+async def test_the_all_clear_waits_for_the_jobs_of_the_previous_release(cluster: Cluster) -> None:
+    """Such a node publishes its progress, but has no entry for it."""
+    cluster.put(CATCH_UP_KEY, "n2", msgspec.msgpack.encode({"100-0": 5}))
+    cluster.runs("n2", Advertised("0.4.0", ()))
+    assert len(await Reporter(cluster, "node-lost").news()) == 1
+
+
+async def test_a_second_loss_is_news_although_the_first_had_no_all_clear(cluster: Cluster) -> None:
+    reporter = Reporter(cluster, "problem")
+    service._register(reporter.conditions, cluster, Mock(check=lambda *_: {"n3"}))
+    await cluster.write(FILE, '{"node-back": ["n3"]}')
+    await reporter.conditions.check("node-lost")
+    assert [event.follows for event in reporter.events] == [""]
+
+
+async def test_a_node_that_keeps_failing_is_a_problem_and_excuses_nothing(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step, now = outages.publisher(cluster).step, 0.0
+    monkeypatch.setattr(outages, "clock", Mock(now=lambda: now))
+    monkeypatch.setattr(cluster, "keep_published", lambda key, value: cluster.put(key, "n1", value or b""))
+    cluster.reports("n1", UNPROTECTED)
+    for offline in [["n3"], []] * 9:
+        now += 100
+        cluster.lose(*offline)
+        await step()
+    assert sorted(await groups(cluster)) == [["ha-unprotected 100"], ["node-unstable n3"]]
+    now += outages.STARTUP_S
+    assert await step() is None and await groups(cluster) == [["ha-unprotected 100"]]
+
+
+@pytest.mark.parametrize(("after_s", "types"), [(0, ["quorum-lost", "quorum-back"]), (math.inf, [])])
+async def test_a_reported_loss_of_quorum_has_one_all_clear(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, after_s: float, types: list[str]
+) -> None:
+    monkeypatch.setattr(cluster_state, "LOST_AFTER_S", after_s)
+    reporter = Reporter(cluster, "problem")
+    look = service._members(cluster, cluster_state.LostNodes(), Mock(notify=reporter.notify)).step
+    for reason in ("no quorum", "no quorum", "", ""):
+        cluster.lose("n3", reason=reason)
+        await look()
+    assert [event.type for event in reporter.events] == types
+    for event in reporter.events[1:]:
+        assert "Still not answering: n3" in wording.notification(event, 0, lambda name: None, {})[0].message

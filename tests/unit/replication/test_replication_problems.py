@@ -17,8 +17,9 @@ from kvorum.notifications import outages
 from kvorum.replication.jobs import notice, schedule
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, ERRORS_KEY, FreshnessReader, encode_errors
-from kvorum.replication.jobs.problems import NO_REPLICA_S, STALL_S, CatchUps, OutdatedReplicas, find_problems
+from kvorum.replication.jobs.problems import NO_REPLICA_S, CatchUps, OutdatedReplicas, find_problems
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.sync import reports
 from kvorum.replication.transfer import announcement, contents
 from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.store import Member, Membership
@@ -74,7 +75,7 @@ async def test_catching_up_is_progress_until_it_stalls(monkeypatch: pytest.Monke
     catch_ups = CatchUps(store, FreshnessReader(store))
     monkeypatch.setattr(clock, "now", lambda: now)
     for percent in (1, 2, 2):
-        now += STALL_S
+        now += outages.STALL_S
         await store.publish(CATCH_UP_KEY, msgspec.msgpack.encode({"100-0": percent}))
         codes += [each.code for each in await catch_ups.problems()]
     assert codes == ["replica-catching-up", "replica-catching-up", "replica-stalled"]
@@ -110,3 +111,14 @@ async def test_only_the_refusals_of_a_starting_target_are_excused(
     with pytest.raises(KvorumError, match=shown):
         await runner.run("100-0", lambda line: None)
     assert ("catching_up" in runner.status("100-0")) == (shown != str(error))
+
+
+async def test_a_synchronous_job_can_stall_without_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, now = await cluster(), 0.0
+    await store.write("replication.cfg", "local: 101-0\n\ttarget n2\n\tmode sync\n")
+    await store.publish(reports.KEY, reports.encode({"101-0": reports.Report(reports.SyncState.CATCHING_UP)}))
+    catch_ups = CatchUps(store, FreshnessReader(store))
+    monkeypatch.setattr(clock, "now", lambda: now)
+    assert await catch_ups.problems() == await catch_ups.problems() == [], "no node has returned"
+    now += outages.STALL_S
+    assert [each.code for each in await catch_ups.problems()] == ["replica-stalled"]

@@ -126,6 +126,8 @@ export const deProblems: Shape<typeof enProblems> = {
     "disk-pool-degraded":
       "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
     "node-offline": "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk.",
+    "node-unstable":
+      "Knoten {node} fällt immer wieder aus dem Cluster.|Prüfen Sie das Netzwerk von {node}, und sehen Sie im Journal nach, ob er neu startet.",
     "node-silent":
       "Knoten {node} ist online, meldet aber seine Probleme nicht.|Ist er gerade gestartet, warten Sie kurz. Sonst prüfen Sie dort „systemctl status pvedaemon pve-cluster“.",
     "node-too-old":

@@ -149,7 +149,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   ],
   [/^cluster-update-/, { datacenter: "updates" }],
   [/^(versions-differ|cluster-too-large)$/, { datacenter: "nodes" }],
-  [/^(store-down|node-silent)$|^check-/, { node: "journal" }],
+  [/^(store-down|node-silent|node-unstable)$|^check-/, { node: "journal" }],
   [/-ports?-closed$|^host-name-|^(no-time-service|clock-unsynchronised|node-too-old)$/, { node: "shell" }],
   [/-kvm$|^report-too-long$/, { guest: "summary", node: "summary" }],
   [/-without-effect$/, { guest: "summary", storage: true, node: "shell" }],

@@ -70,6 +70,32 @@ class _Open:
     due: float = 0.0
     awaits: str = ""
     """The second node, if it had only just returned at the last attempt, and no other fault is known."""
+    moved_at: float = 0.0
+    """When the running copy last made progress."""
+
+    @property
+    def is_stalled(self) -> bool:
+        return self.is_busy and clock.now() - self.moved_at >= outages.STALL_S
+
+
+@dataclass
+class _Watched:
+    """A task's log that notes the progress of one copy."""
+
+    log: TaskLog
+    owed: _Open
+    fraction: float = 0.0
+
+    def line(self, text: str) -> None:
+        self.log.line(text)
+
+    def warn(self, text: str) -> None:
+        self.log.warn(text)
+
+    def progress(self, fraction: float, text: str = "") -> None:
+        if fraction != self.fraction:
+            self.fraction, self.owed.moved_at = fraction, clock.now()
+        self.log.progress(fraction, text)
 
 
 class Twins:
@@ -142,9 +168,11 @@ class Twins:
 
     async def problems(self) -> list[Problem]:
         """Returns one entry for each second place to which copies fail. One that is off has its own entry."""
-        failed = (each for each in self._open.values() if each.error)
+        debts, stall = self._open.values(), "the copying stands still; check both storages, or stop its task"
+        failed = [each for each in debts if each.error]
+        failed += [replace(each, error=stall, awaits="") for each in debts if each.is_stalled]
         node, places = self._store.node, {each.debt.options.second: each for each in failed}
-        returned = {each.awaits for each in self._open.values() if each.awaits and each.is_busy}
+        returned = {each.awaits for each in debts if each.awaits and each.is_busy and not each.is_stalled}
         return [
             Problem(
                 code="backup-copy-failed", severity=Severity.WARNING, object=Object.cluster(),
@@ -273,6 +301,7 @@ class Twins:
 
     async def _copy(self, owed: _Open, place: Place, log: TaskLog) -> None:
         debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
+        owed.moved_at, log = clock.now(), _Watched(log, owed)
         try:
             if listed := (await self._backups(volume.storage, debt.vmid)).get(debt.volume):
                 log.line(task_lines.step(f"copying '{volume}' to {place}", f"copying the backup to {place}"))

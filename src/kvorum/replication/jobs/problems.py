@@ -12,14 +12,13 @@ from kvorum.notifications import Event, outages
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
 from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, FreshnessReader
+from kvorum.replication.sync import reports
 from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.contents import Announced
 from kvorum.store import Store
 
 NO_REPLICA_S = 3600.0
 """How long a job may have no usable replica before a notification is sent. A first run takes time."""
-STALL_S = 900.0
-"""How long a replica that catches up may stay at the same percentage."""
 
 
 async def find_problems(
@@ -68,27 +67,35 @@ def unannounced(node: str, copies: Sequence[Announced], container_ids: Collectio
 
 
 class CatchUps:
-    """Reports the replicas that catch up after their node's outage: as progress, unless they stall."""
+    """Reports the replicas that stall while they catch up. After an outage, it reports progress too."""
 
     def __init__(self, store: Store, reader: FreshnessReader) -> None:
         self._store, self._reader = store, reader
         self._since: dict[tuple[str, int], float] = {}
         """When each job has reached its present percentage."""
+        self._returned = set[str]()
 
     async def problems(self) -> list[Problem]:
         """Returns an entry for each job of this node that catches up."""
         store, now = self._store, clock.now()
         before, self._since, problems = self._since, {}, []
-        begun, starting = {job for job, _ in before}, outages.starting(store)
-        if not (begun or starting or store.node in store.published(CATCH_UP_KEY)):
+        begun, self._returned, starting = self._returned, set(), outages.starting(store)
+        joins = any(
+            each.state is SyncState.CATCHING_UP for each in reports.of_node(store, store.node).values()
+        )
+        if not (before or starting or joins or store.node in store.published(CATCH_UP_KEY)):
             return []
         for state in _enabled(store, self._reader, [store.node]):
-            percent, is_return = state.catching_up, state.job in begun or state.node in starting
-            if is_return and state.sync is not None and state.sync.state is SyncState.CATCHING_UP:
+            percent = state.catching_up
+            is_return = percent is not None or state.job in begun or state.node in starting
+            if state.sync is not None and state.sync.state is SyncState.CATCHING_UP:
                 percent = max(percent or 0, state.sync.percent)
             if percent is not None:
                 since = self._since[state.job, percent] = before.get((state.job, percent), now)
-                problems.append(_catching_up(state, percent, is_stalled=now - since >= STALL_S))
+                if is_return:
+                    self._returned.add(state.job)
+                if (is_stalled := now - since >= outages.STALL_S) or is_return:
+                    problems.append(_catching_up(state, percent, is_stalled=is_stalled))
         return problems
 
 

@@ -1,0 +1,35 @@
+"""Tests that a second copy counts as progress only while it moves."""
+
+from pathlib import Path
+from unittest.mock import AsyncMock, MagicMock, Mock
+
+import pytest
+
+from kvorum.backup.twins import debts
+from kvorum.backup.twins.places import Place
+from kvorum.core.errors import KvorumError
+from kvorum.interface import TaskLog
+
+VOLUME = "local:backup/vzdump-qemu-100-2026_01_01-00_00_00.vma"
+
+
+async def test_a_copy_that_stands_still_is_a_problem(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, shown = Mock(), list[tuple[str, object]]()
+    clock.now.return_value = 0.0
+    monkeypatch.setattr(debts, "clock", clock)
+
+    async def copy(original: object, options: object, place: Place, log: TaskLog) -> None:
+        for fraction in (0.1, 0.1, 0.2):
+            clock.now.return_value += 3600
+            log.progress(fraction)
+            shown.extend((each.code, each.values["awaits"]) for each in await twins.problems())
+        raise KvorumError("enough")
+
+    twins = debts.Twins(
+        Mock(node="n1"), MagicMock(of=lambda _: AsyncMock()), Mock(), Mock(copy=copy), tmp_path
+    )
+    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock()}))
+    owed = twins._open[VOLUME] = debts._Open(Mock(), Mock(volume=VOLUME), awaits="n2")
+    with pytest.raises(KvorumError, match="enough"):
+        await twins._copy(owed, Place("local", "n2"), Mock())
+    assert shown == [("backup-catching-up", "n2"), ("backup-copy-failed", ""), ("backup-catching-up", "n2")]
