@@ -74,11 +74,11 @@ export function removeWarnings(ended: readonly ShownWarning[]): void {
 
 export const dismissWarnings = (): void => setWarnings([]);
 
+const isKey = ({ cause }: Warning): boolean => cause?.code === "key-to-save";
+
 /** Ends the warnings of the view that the user leaves. The list of problems has those that last, but no key. */
 export const leaveWarnings = (): void =>
-  removeWarnings(
-    warnings.filter(({ since, cause }) => since + UNREAD_MS < Date.now() && cause?.code !== "key-to-save"),
-  );
+  removeWarnings(warnings.filter((warning) => warning.since + UNREAD_MS < Date.now() && !isKey(warning)));
 
 /** Ends the warnings about a guest's HA, because the user has agreed to the loss before the change. */
 export const acceptGaps = (vmid: number): void =>
@@ -87,7 +87,8 @@ export const acceptGaps = (vmid: number): void =>
 /** Takes note of the answer to a change. Its warnings replace those of an earlier change of `setting`. */
 export async function noteAnswer(answer: Warned & { data?: unknown }, setting?: string): Promise<void> {
   if (typeof answer.data === "string" && answer.data.startsWith("UPID:")) startedTasks.add(answer.data);
-  if (setting !== undefined) removeWarnings(warnings.filter((warning) => warning.setting === setting));
+  if (setting !== undefined)
+    removeWarnings(warnings.filter((warning) => warning.setting === setting && !isKey(warning)));
   addWarnings(await readWarnings(answer), setting);
 }
 

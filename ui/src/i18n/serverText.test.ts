@@ -38,11 +38,16 @@ test.each([
   ["n2 has no KVM; see 'pvenode problems' there.", "n2 has no KVM."],
   ["Change the setting with 'qm set 100'.", "Change the setting."],
   ["Delete files, or run: pct resize 101 rootfs +4G", "Delete files"],
+  ["Eject it: qm set 100 --ide2 none. Its disk is lost.", "Eject it. Its disk is lost."],
   ["It is slow; run 'qm reboot 100'", "It is slow; reboot the guest"],
   ["Remove replicate=0 from it, or move it.", "Replicate it, or move it."],
 ])("%s", (text, shown) => expect(forPage(text)).toBe(shown));
 
-test.each(["It is stopped. Run 'pve-firewall start'.", "'vm:100/vm-100-disk-0.raw' is missing."])(
-  "%s stays",
-  (text) => expect(forPage(text)).toBe(text),
-);
+test.each([
+  "The secrets are on every disk. Run 'pvenode acme cert revoke' on each node.",
+  "The cards change. Before the first start, run 'qm set 100 --machine q35'.",
+  "HA could reset n1; run 'ha-manager crm-command disarm-ha freeze', and wait for 'ha-manager status'",
+  "n1 waits; see 'ha-manager status', and continue the update.",
+  "It is stopped. Run 'pve-firewall start'.",
+  "'vm:100/vm-100-disk-0.raw' is missing.",
+])("%s stays", (text) => expect(forPage(text)).toBe(text));

@@ -14,14 +14,24 @@ const COMMAND = `\\b(?:${COMMANDS.join("|")})\\b`;
 const HAS_COMMAND = new RegExp(COMMAND);
 /** A command that only adds to what its sentence says in words. */
 const ASIDE = new RegExp(
-  ` \\('?${COMMAND}[^()]*\\)|(?<!once|[Rr]un)(?: (?:with|by) '${COMMAND}[^']*'|: ${COMMAND}.*)`,
+  ` \\('?${COMMAND}[^()]*\\)|(?<!once|[Rr]un|with)(?: (?:with|by) '${COMMAND}[^']*'(?! and '| on )|: ${COMMAND}(?:(?![.;] ).)*)`,
   "g",
+);
+/** A clause that only says where to read more, or that offers a second way. */
+const DISPENSABLE = new RegExp(
+  `^[.;] (?:[Ss]ee '${COMMAND}[^,]*|'${COMMAND}[^']*' (?:lists|shows|tries) [^,]*)$|^, or (?:run|use|let|at once)\\b.*${COMMAND}`,
 );
 const OPTIONS: readonly (readonly [RegExp, string])[] = [
   [/\bvm:(?=\d+\b(?!\/))/g, "VM "],
   [/\bct:(?=\d+\b(?!\/))/g, "CT "],
   [/\b(?:its )?max_replica_age\b/g, "HA's limit on the replica's age"],
   [/\brun '(?:qm|pct) (reboot|resume|start|stop|unlock)(?: \d+)?'/g, "$1 the guest"],
+  [/\brun '(?:qm|pct) shutdown \d+'/g, "shut the guest down"],
+  [/\brun 'pvesm set \S+ --disable 0' to enable/g, "enable"],
+  [/\brun 'qm set \d+ --agent 1'/g, "turn the agent on"],
+  [/\brun 'pvecm notifications test [^']*'/g, "test the target"],
+  [/'pct stop [^']*' gives/g, "A stop gives"],
+  [/the guest to stop it/g, "the guest"],
   [/emove replicate=0 from/g, "eplicate"],
   [/with replicate=0/g, "without replication"],
   [/remove 'firewall=1' from the card/g, "turn off the card's firewall"],
@@ -32,10 +42,10 @@ const OPTIONS: readonly (readonly [RegExp, string])[] = [
 export const hasInternals = (text: string): boolean =>
   HAS_COMMAND.test(text) || OPTIONS.some(([pattern]) => text.search(pattern) >= 0);
 
-/** Returns a text without such internals. Its first clause always stays, and so do all other commands. */
+/** Returns a text without such internals. A command stays if a fact or a necessary step would go with it. */
 export function forPage(text: string): string {
   if (!hasInternals(text)) return text;
   const worded = OPTIONS.reduce((each, [name, words]) => each.replace(name, words), text.replace(ASIDE, ""));
   const clauses = worded.split(/(?=[.;] |, or |\.$)/);
-  return clauses.filter((clause, index) => index === 0 || !HAS_COMMAND.test(clause)).join("");
+  return clauses.filter((clause) => !DISPENSABLE.test(clause)).join("");
 }

@@ -12,7 +12,7 @@ import { dateAndTime } from "../i18n/units";
 import { Failure, useAttempt } from "../shell/form";
 import { hrefOf, maySee, useRoute } from "../shell/route";
 import { labelOf, type Cluster } from "../tree/model";
-import type { Cause } from "./causes";
+import { isAdvice, type Cause } from "./causes";
 import { placeOf, remedyOf, type Problem } from "./model";
 import { RemedyButton } from "./RemedyButton";
 
@@ -27,7 +27,6 @@ const MAX_NAMED = 6;
 export function CauseList({ causes, cluster }: { causes: readonly Cause[]; cluster: Cluster }) {
   const t = useText();
   const [showsAll, setShowsAll] = useState(false);
-  const isAdvice = ({ severity, isProgress }: Cause) => severity === "notice" && !isProgress;
   const open = causes.filter((cause) => !cause.acknowledged && !isAdvice(cause));
   const advice = causes.filter((cause) => !cause.acknowledged && isAdvice(cause));
   const known = causes.filter(({ acknowledged }) => acknowledged);

@@ -10,7 +10,7 @@ import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import type { Cluster } from "../tree/model";
 import { CauseList, ICONS } from "./CauseList";
-import { narrowed, urgent, worstOf } from "./causes";
+import { isAdvice, narrowed, urgent, worstOf } from "./causes";
 import { useProblems } from "./useProblems";
 
 export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
@@ -22,7 +22,7 @@ export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
   const count = urgent(causes).length;
   const worst = cluster.quorate ? worstOf(urgent(causes)) : "error";
   const isCalm = isKnown && !silent && worst === undefined;
-  const isWell = isCalm && causes.every(({ severity, isProgress }) => severity === "notice" && !isProgress);
+  const isWell = isCalm && causes.every(isAdvice);
   const verdict = () => {
     if (!cluster.quorate) return t.problems.readOnly;
     if (count > 0) return t.problems.count(count);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { en } from "../i18n/en";
 import { readCluster } from "../tree/model";
-import { causesOf, narrowed, urgent } from "./causes";
+import { causesOf, isAdvice, narrowed, urgent } from "./causes";
 import { allProblems, type Problem } from "./model";
 
 const problem = (group: string, more: Partial<Problem> = {}): Problem => ({
@@ -41,4 +41,10 @@ test("English sentences name a guest, and the page's controls", () => {
     { message: "CT 100 (db) has no recent backup, although it has a backup job.", remedy: "Run 'this'." },
     { message: "The server's.", remedy: "Create a bridge on the node's network card." },
   ]);
+});
+
+test("a notice that hides problems or missing guests is no advice", () => {
+  const codes = ["slow-watchdog", "guest-unchecked", "settings-waiting"];
+  const causes = causesOf(codes.map((code) => problem(code, { severity: "notice" })));
+  expect(causes.filter(isAdvice).map(({ id }) => id)).toEqual(["slow-watchdog"]);
 });

@@ -65,3 +65,10 @@ export const urgent = (causes: readonly Cause[]): Cause[] =>
 
 export const worstOf = (items: readonly { severity: Severity }[]): Severity | undefined =>
   SEVERITIES.find((each) => items.some(({ severity }) => severity === each));
+
+/** The notices which say that the list is incomplete, or that work is left half done. */
+const UNSETTLED = /-unchecked$|^(node-too-old|settings-waiting|cluster-update-paused)$/;
+
+/** Advice is folded away, and all may be well beside it. */
+export const isAdvice = ({ severity, isProgress, entries }: Cause): boolean =>
+  severity === "notice" && !isProgress && !entries.some(({ code }) => UNSETTLED.test(code));
