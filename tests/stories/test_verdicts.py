@@ -135,6 +135,9 @@ async def test_the_verdict_judges_the_disks_in_a_backup_and_its_device(
     monkeypatch.setattr(backup_lister, "FOLDER_EVERY_S", 0.1)
     await cluster[HOME].boot()
     await gaps_are(beside, lacks)
+
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi0": "local:0.001"})
+    await gaps_are(beside, ("backup-lacks", ["scsi0", "scsi1"]))
     await cluster.run("POST", f"/nodes/{HOME}/vzdump", {"vmid": 100, "storage": "second"})
     await gaps_are(beside)
 

@@ -15,7 +15,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids, firewall, windows_passwords
+from kvorum.guests import disk_ids, firewall, replaced_disks, windows_passwords
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import distinct_references
@@ -293,7 +293,9 @@ class Registry:
         before = parse_config(vmid, file.text, file.path, file.version)
         config = before.edit(changes, delete)
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
-        await self._write(config, expect, who, disk_ids.following(self.store, before, config), passwords)
+        ids = disk_ids.following(self.store, before, config)
+        losses = replaced_disks.following(self.store, before, config)
+        await self._write(config, expect, who, [*ids, *losses], passwords)
         return config
 
     async def replace(
@@ -305,18 +307,23 @@ class Registry:
         digest: str = "",
         moved: Mapping[str, str] | None = None,
         rewritten: Collection[str] = (),
+        is_restored: bool = False,
         passwords: Passwords | None = None,
     ) -> None:
         """Replace the old configuration (``before``) with a new one (``after``).
 
         The old configuration must be one that this registry has read or written. Raises ``Conflict`` if that
         configuration or ``digest`` is out of date. For ``moved`` and ``rewritten``, see
-        ``disk_ids.following``.
+        ``disk_ids.following``. ``is_restored`` says that all disks come from a backup.
         """
         file = self.file_of(before)
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
         ids = disk_ids.following(self.store, before, after, moved=moved, rewritten=rewritten)
-        await self._write(after, expect, who, ids, passwords)
+        if is_restored:
+            losses = replaced_disks.forgetting(self.store, after.vmid)
+        else:
+            losses = replaced_disks.following(self.store, before, after, moved or ())
+        await self._write(after, expect, who, [*ids, *losses], passwords)
 
     def file_of(self, config: GuestConfig) -> File:
         """Returns a configuration's file. Raises ``Conflict`` if the file has changed since."""

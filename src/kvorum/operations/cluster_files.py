@@ -23,6 +23,7 @@ FILES = (
     ClusterFile(catalogue.FILE, check=catalogue.problems),
     ClusterFile("disk-ids/{vmid}"),
     ClusterFile("identities/{vmid}"),
+    ClusterFile("replaced-disks/{vmid}"),
     ClusterFile("waivers/{vmid}"),
     ClusterFile("priv/cloudinit/{vmid}"),
     ClusterFile(removed.FILE),

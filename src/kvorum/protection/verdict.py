@@ -11,7 +11,7 @@ backups (``BackupState``) can only make a verdict worse: a backup counts if a st
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
@@ -21,10 +21,10 @@ import msgspec
 from kvorum.backup.jobs.overdue import BackupState, overdue_at
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.waivers import Need
 from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
 from kvorum.protection.layout import Layout
-from kvorum.protection.waivers import Need
 from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import SyncState
 
@@ -164,6 +164,8 @@ class Facts:
     """Whether the cluster has other nodes."""
     waived: Sequence[Need] = ()
     """What the user says that the guest does not need. What is set up is judged all the same."""
+    replaced: Mapping[str, int] = field(default_factory=dict)
+    """When each key last lost its disk, in Unix seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,7 +317,7 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     places = [
         place
         for place, entry in backups
-        if not entry.has_failed
+        if not (entry.has_failed or entry.unreadable)
         and (
             entry.time == backups[0][1].time
             or not facts.jobs
@@ -344,7 +346,9 @@ def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:
         newest = backups[0][1].time
         listed = (entry.disks for _, entry in backups if entry.time == newest and entry.disks is not None)
         held = next(listed, facts.record.disks_of(newest))
-        if held is not None and (names := tuple(key for key in facts.layout.backed_up if key not in held)):
+        keys = facts.layout.backed_up
+        same = {key for key in (keys if held is None else held) if facts.replaced.get(key, 0) <= newest}
+        if names := tuple(key for key in keys if key not in same):
             yield Statement(Code.BACKUP_LACKS, Level.GAP, names=names)
 
 

@@ -22,13 +22,14 @@ from kvorum.core import clock
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
+from kvorum.guests import replaced_disks, waivers
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import owners
 from kvorum.ha.model import Request, vmid_of
 from kvorum.ha.outlook.admission import Outlook
 from kvorum.ha.outlook.node_loss import Situation, node_loss, survivors
 from kvorum.ha.outlook.prospects import Prospects
-from kvorum.protection import backup_lists, waivers
+from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import Nodes, Published, Stock
 from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.verdict import Facts, Ha, Job, Verdict, judge
@@ -134,7 +135,7 @@ class Verdicts:
                 Facts(
                     vmid, node, self._layouts.of(vmid, file), token, jobs.get(vmid, ()),
                     records.get(vmid) or overdue.BackupState(), is_online=node in online, has_peers=has_peers,
-                    waived=waivers.read(store, vmid),
+                    waived=waivers.read(store, vmid), replaced=replaced_disks.times(store, vmid),
                 )
             )  # fmt: skip
         return facts

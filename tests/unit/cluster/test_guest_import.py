@@ -7,6 +7,8 @@ from memory_store import MemoryStore
 
 from kvorum.cluster.join.guest_import import (
     GuestImport,
+    brought_identities,
+    brought_waivers,
     clashes,
     lost_settings_warnings,
     lost_storage_warnings,
@@ -14,7 +16,7 @@ from kvorum.cluster.join.guest_import import (
     with_storages,
 )
 from kvorum.cluster.methods.admitting import _import_operations
-from kvorum.guests import firewall
+from kvorum.guests import firewall, waivers
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
 OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"
@@ -166,3 +168,13 @@ def test_a_disk_in_another_volume_group_or_thin_pool_is_refused(change: tuple[st
     cluster = THIN.format("n1,n2").replace(*change)
     text, (refusal,) = with_storages(cluster, GuestImport(ON_POOL, THIN.format("n2")), "n2")
     assert text == cluster and "is lvmthin vg0/local-lvm on node 'n2', but" in refusal
+
+
+async def test_a_joining_guest_keeps_its_needs_also_under_a_new_id() -> None:
+    own, store, vmids, renumbered = MemoryStore("n2"), MemoryStore("n1"), ("100", "101"), {"101": "102"}
+    await waivers.change(own, 100, {"ha": False}, "root@pam")
+    await waivers.change(own, 101, {"backup": False}, "root@pam")
+    identities, waived = brought_identities(own, vmids, renumbered), brought_waivers(own, vmids, renumbered)
+    brought = GuestImport({"100": "", "102": ""}, identities=identities, waivers=waived)
+    await store.transact(*_import_operations(store, Mock(guest_import=brought.text(), node="n2")))
+    assert [waivers.read(store, vmid) for vmid in (100, 102)] == [("ha",), ("backup",)]

@@ -297,3 +297,14 @@ def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None
         "  Backup   from 2026-03-14 02:00 on nas, but its restore test failed",
         "0 of 3 protected. 'pvenode problems' says what to do.",
     ]
+
+
+def test_a_backup_lacks_a_disk_that_was_replaced_after_it() -> None:
+    layout = WEB.layout._replace(backed_up=("scsi0", "scsi1"))
+    found = verdict(layout=layout, replaced={"scsi0": LAST + 99, "scsi1": LAST - 99, "scsi2": NOW})
+    assert [(each.code, each.names) for each in found.backup[1:]] == [("backup-lacks", ("scsi0",))]
+
+
+def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
+    found = verdict(stock({"n1/local": [BACKUP], "n2/local": [older(0, unreadable=True)]}))
+    assert found.backup[1].code is Code.BACKUP_BESIDE_DISK

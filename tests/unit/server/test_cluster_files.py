@@ -71,7 +71,7 @@ NAME_NOBODY = """
 authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg identities/{vmid} job-runs.json
 pve-root-ca.pem pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key
 priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
-priv/qdevice/qdevice-net-node.p12 waivers/{vmid}
+priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid}
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw

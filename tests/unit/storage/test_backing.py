@@ -41,3 +41,7 @@ def test_storages_share_the_disk_below_partitions_and_lvm(
     )
     assert beside(backing.of_volume_group("pve-usb")) == beside(backing.of_folder(link)) == ["/usb"]
     assert beside(backing.of_dataset("tank/disks")) == ["/tank"]
+    (members := tmp_path / "sys/fs/btrfs/uuid/devices").mkdir(parents=True)
+    for name in ("sda2", "sdb1"):  # the table of mounts names only one device
+        (members / name).symlink_to(names / name)
+    assert beside(backing.of_volume_group("pve-usb")) == ["/second", "/usb"]

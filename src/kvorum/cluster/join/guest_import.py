@@ -15,7 +15,7 @@ from kvorum.access import read_users
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
 from kvorum.core.guest_types import named
-from kvorum.guests import firewall
+from kvorum.guests import firewall, waivers
 from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
@@ -43,6 +43,8 @@ class GuestImport:
     """The containers' configurations by vmid. A node of 0.3 ignores them; see ``cluster.join.containers``."""
     rules: Mapping[str, str] = field(default_factory=dict)
     """The text of each guest's firewall rules, if the guest has any."""
+    waivers: Mapping[str, str] = field(default_factory=dict)
+    """What each guest does without, such as ``backup ha``. A node of 0.4 ignores this."""
 
     @property
     def configurations(self) -> dict[str, str]:
@@ -56,6 +58,7 @@ class GuestImport:
             "containers": self.containers,
             "identities": self.identities,
             "rules": self.rules,
+            "waivers": self.waivers,
         }
         return json.dumps({"storages": self.storages, **{key: dict(each) for key, each in mappings.items()}})
 
@@ -71,6 +74,7 @@ def read_import(text: str | None) -> GuestImport:
         both = guests | containers
         known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in both}
         rules = {vmid: str(text) for vmid, text in dict(raw.get("rules", {})).items() if vmid in both}
+        waived = {vmid: str(text) for vmid, text in dict(raw.get("waivers", {})).items() if vmid in both}
     except (ValueError, KeyError, TypeError):
         raise ValueError(
             "is not a valid list of a node's guests; install the same version of Kvorum on both nodes"
@@ -78,7 +82,7 @@ def read_import(text: str | None) -> GuestImport:
     for vmid, configuration in (*guests.items(), *containers.items()):
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
-    return GuestImport(guests, storages, known, containers, rules)
+    return GuestImport(guests, storages, known, containers, rules, waived)
 
 
 def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
@@ -91,6 +95,12 @@ def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[s
 def brought_rules(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
     """Returns ``GuestImport.rules``."""
     return {renumbered.get(vmid, vmid): text for vmid in vmids if (text := firewall.read(store, vmid))}
+
+
+def brought_waivers(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
+    """Returns ``GuestImport.waivers``."""
+    found = {renumbered.get(vmid, vmid): waivers.read(store, int(vmid)) for vmid in vmids}
+    return {vmid: " ".join(waived) for vmid, waived in found.items() if waived}
 
 
 def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:

@@ -14,6 +14,7 @@ from kvorum.cluster.join.guest_import import (
     GuestImport,
     brought_identities,
     brought_rules,
+    brought_waivers,
     clashes,
     lost_settings_warnings,
     lost_storage_warnings,
@@ -134,8 +135,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     if keeps_guests:
         identities = brought_identities(ctx.store, guests, renumbering.vmids)
         rules = brought_rules(ctx.store, guests, renumbering.vmids)
+        waived = brought_waivers(ctx.store, guests, renumbering.vmids)
         form["brought"] = GuestImport(
-            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers), rules
+            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers), rules, waived
         ).text()
     if secret is None:
         form["withdrawal"] = new_secret()

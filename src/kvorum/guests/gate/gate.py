@@ -249,7 +249,9 @@ class Gate:
         for participant in self._participants():
             if await participant.commit_new_disks(operation, before, after):
                 return
-        await self._registry.replace(before, after, who=operation.who, rewritten=volumes_of(after))
+        await self._registry.replace(
+            before, after, who=operation.who, rewritten=volumes_of(after), is_restored=True
+        )
 
     @contextlib.asynccontextmanager
     async def lead_up(self, operation: Operation) -> AsyncIterator[None]:

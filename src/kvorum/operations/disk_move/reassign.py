@@ -15,7 +15,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
-from kvorum.guests import disk_ids
+from kvorum.guests import disk_ids, replaced_disks
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
@@ -28,7 +28,7 @@ from kvorum.operations.disk_move.options import disk_of, snapshots_with, volume_
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import StorageKind, Storages
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.store import Expect, Write
+from kvorum.store import Delete, Expect, Write
 
 MAX_DISKS = 10_000
 
@@ -166,12 +166,12 @@ class Reassigner:
         registry = self._manager.registry
         source, target = registry.file(move.vmid), registry.file(move.target_vmid)
         texts = reassigned(registry.config(move.vmid), registry.config(move.target_vmid), move, new)
-        store, writes = self._manager.store, []
+        store, writes = self._manager.store, list[Write | Delete]()
         for vmid, text in zip((move.vmid, move.target_vmid), texts, strict=True):
             writes.append(Write.of(registry.path(vmid), text))
-            writes += disk_ids.following(
-                store, registry.config(vmid), parse_config(vmid, text, registry.path(vmid))
-            )
+            before, after = registry.config(vmid), parse_config(vmid, text, registry.path(vmid))
+            writes += disk_ids.following(store, before, after)
+            writes += replaced_disks.following(store, before, after)
         await store.transact(
             writes,
             [Expect(file.path, file.version) for file in (source, target)],

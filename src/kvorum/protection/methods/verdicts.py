@@ -10,11 +10,11 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
+from kvorum.guests import waivers
+from kvorum.guests.waivers import Need
 from kvorum.interface import Boolean, Command, Context, LoggedIn, Parameters, Privilege, Vmid, method
-from kvorum.protection import waivers
 from kvorum.protection.verdict import Code, Level, Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.protection.waivers import Need
 
 Rights = Callable[[str, str], bool]
 _SEES_STORAGE = ("Datastore.Audit", "Datastore.AllocateSpace", "Datastore.Allocate")

@@ -18,6 +18,7 @@ from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import NODE_RECORD_KEY, SECOND_COPIES
 from kvorum.core.sections import Section
+from kvorum.guests import waivers
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Verdict, local_disks
 from kvorum.guests.registry import config_file, owners
@@ -31,7 +32,6 @@ from kvorum.ha.status import reports
 from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
 from kvorum.placement.rehearsal import rehearse
-from kvorum.protection import waivers
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan

@@ -26,7 +26,10 @@ def of_folder(folder: Path) -> set[str]:
     number = f"{os.major(mounted.device)}:{os.minor(mounted.device)}"
     found = {number} | _below(guest_devices.ROOT / "sys/dev/block" / number)
     if mounted.source.startswith("/dev/"):  # btrfs makes its number up
-        found |= _below(guest_devices.ROOT / "sys/class/block" / guest_devices.kernel_name(mounted.source))
+        name = guest_devices.kernel_name(mounted.source)
+        found |= _below(guest_devices.ROOT / "sys/class/block" / name)
+        for member in guest_devices.ROOT.glob(f"sys/fs/btrfs/*/devices/{name}"):
+            found.update(*map(_below, member.parent.iterdir()))
     return found
 
 

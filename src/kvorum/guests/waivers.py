@@ -6,11 +6,11 @@ leaves the file behind when it destroys a guest, so the file counts only for the
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Literal
 
 from kvorum.storage import identities
-from kvorum.store import Edit, Store, edit_files
+from kvorum.store import Edit, Store, Write, edit_files
 
 Need = Literal["backup", "ha"]
 _NEEDS: tuple[Need, ...] = ("backup", "ha")
@@ -31,11 +31,20 @@ async def change(store: Store, vmid: int, needs: Mapping[Need, bool], who: str) 
     def apply(edit: Edit) -> None:
         before = read(store, vmid)
         if waived := [need for need in _NEEDS if not needs.get(need, need not in before)]:
-            edit.update(_path(vmid), " ".join((token, *waived)) + "\n")
+            edit.update(_path(vmid), _text(token, waived))
         else:
             edit.delete(_path(vmid))
 
     await edit_files(store, apply, who=who)
+
+
+def giving(vmid: int, token: str, waived: Collection[str]) -> Write:
+    """Returns the operation for a guest that enters the store with the identity ``token``."""
+    return Write.of(_path(vmid), _text(token, waived))
+
+
+def _text(token: str, waived: Collection[str]) -> str:
+    return " ".join((token, *(need for need in _NEEDS if need in waived))) + "\n"
 
 
 def _path(vmid: int) -> str:
