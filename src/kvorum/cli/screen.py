@@ -14,6 +14,8 @@ from typing import TextIO
 LAST_OUTPUT = 15
 """How many lines of other programs a failed task shows."""
 BAR_COLUMNS = 30
+STEPS_IN_SIGHT = 20
+"""After so many steps, a warning may have left the screen."""
 _END_LINES = ("TASK OK", "TASK ERROR:", "TASK WARNINGS:")
 _ALERTS = {"WARN": "33", "WARNING": "33", "ERROR": "31"}
 """The prefixes of the log's warnings and errors, with their colours (ECMA-48, 8.3.117)."""
@@ -124,16 +126,21 @@ class BriefScreen(Screen):
         """The latest result. It waits for the task's end, so that it stands below the warnings."""
         self._output = deque[str](maxlen=LAST_OUTPUT)
         self._step = ""
+        self._below_warning: int | None = None
+        """How many steps and results have followed the first warning."""
 
     def line(self, text: str, role: str, shown: str) -> None:
         """See ``Screen``."""
         words = without_upids(shown or text)
+        if self._below_warning is not None and role in ("step", "result"):
+            self._below_warning += 1
         if text.startswith(_END_LINES):
             if shown:
                 self._print_result()
                 self._done = words
         elif colour := _ALERTS.get(words.partition(":")[0]):
             self._print(words, self._stream, colour)
+            self._below_warning = self._below_warning or 0
         elif role == "output":
             self._output.append(words)
             if self._is_capable and self._progress is None:
@@ -159,6 +166,9 @@ class BriefScreen(Screen):
         super().close()
         if has_succeeded(status):
             count = status.partition(": ")[2]
+            if count and (self._below_warning or 0) > STEPS_IN_SIGHT:
+                self._print_result()
+                self._done = self._done or "done"
             warnings = f", with {count} warning{'s' * (count != '1')}" if count and self._done else ""
             self._result = self._result or self._done + warnings
             self._print_result(_BOLD)

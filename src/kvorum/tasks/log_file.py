@@ -119,7 +119,7 @@ class TaskLogFile:
     def end(self, line: str) -> None:
         """Write the last line, even if the log is full."""
         self._keep_mark(line, mark_of(line))
-        self._write([line])
+        self._write([str(line)])  # an unsaved line is sent as it is, and msgspec encodes no subclass of str
 
     def _keep_mark(self, line: str, mark: Mark) -> None:
         self.marks.pop(line, None)
