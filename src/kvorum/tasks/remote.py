@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -20,6 +22,16 @@ MAX_FAILURES = 10
 """How many status requests in a row may fail. A few are tolerated, because the node may be restarting."""
 RETRY_DELAY_S = 2.0
 REPORT_S = 1.0
+T = TypeVar("T")
+
+
+async def ask_patiently(ask: Callable[[], Awaitable[T]]) -> T:
+    """Returns a node's answer about a task. Raises ``KvorumError`` after ``MAX_FAILURES`` failed requests."""
+    for _ in range(MAX_FAILURES - 1):
+        with contextlib.suppress(KvorumError):
+            return await ask()
+        await clock.sleep(RETRY_DELAY_S)
+    return await ask()
 
 
 async def wait_for_task(peers: Peers, node: str, upid: str) -> str:
@@ -29,15 +41,7 @@ async def wait_for_task(peers: Peers, node: str, upid: str) -> str:
     """
     path = f"/kvorum/nodes/{node}/ended/{upid}"
     ask = partial(peers.call, node, "GET", path, timeout=WAIT_S + ASK_TIMEOUT_S)
-
-    async def ask_patiently() -> object:
-        for _ in range(MAX_FAILURES - 1):
-            with contextlib.suppress(KvorumError):
-                return await ask()
-            await clock.sleep(RETRY_DELAY_S)
-        return await ask()
-
-    while (status := await ask_patiently()) is None:
+    while (status := await ask_patiently(ask)) is None:
         pass
     return str(status)
 
@@ -47,6 +51,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     has_ended: bool
     progress: float = 0.0
+    activity: str = ""
     error: str = ""
     cause: Cause | None = None
     warnings: list[str] = []
@@ -57,7 +62,8 @@ async def report(tasks: TaskRunner, upid: str) -> Report:
     try:
         record = await tasks.wait(upid, REPORT_S)
     except DeadlineExceeded:
-        return Report(has_ended=False, progress=tasks.find(upid).progress or 0.0)
+        record = tasks.find(upid)
+        return Report(has_ended=False, progress=record.progress or 0.0, activity=record.activity)
     try:
         lines = await tasks.lines(upid)
     except KvorumError:

@@ -199,6 +199,21 @@ async def test_local_backups_are_kept_on_two_nodes_and_tested(cluster: ThreeNode
     assert "tested backup from" in task.log and "on n1 and n2, replica on" in task.log
 
 
+async def test_no_guest_waits_for_the_test_of_another_guests_backup(three_nodes: ThreeNodes) -> None:
+    counts = []
+
+    async def test(*arguments: object) -> None:
+        counts.append(len(await backups(three_nodes)))
+        raise KvorumError("no memory")
+
+    three_nodes.patch.setattr("kvorum.protection.setup.steps.Steps._test", test)
+    three_nodes.patch.setattr("kvorum.protection.setup.task.VERDICT_S", 0.1)
+    for vmid in (100, 101):
+        await create_filled(three_nodes, vmid, "n1", 5)
+    task = await three_nodes.run("POST", PATH, {"vms": "100,101", "replica": 0, "ha": 0})
+    assert counts == [2, 2] and task.log.count("has not passed a test: no memory") == 2, task.log
+
+
 async def test_the_plan_follows_a_strict_rule(three_nodes: ThreeNodes) -> None:
     await create_filled(three_nodes, 100, "n1")
     rule = "node-affinity: rack\n\tresources vm:100\n\tnodes n1,n3\n\tstrict 1\n"

@@ -15,7 +15,6 @@ from typing import Any, cast
 
 import msgspec
 
-from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import detail, result
@@ -27,7 +26,7 @@ from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan,
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old, verdicts_of
 from kvorum.protection.setup.steps import Taken
 from kvorum.protection.verdict import Code, Level, worst
-from kvorum.tasks.remote import MAX_FAILURES, RETRY_DELAY_S, Report
+from kvorum.tasks.remote import Report, ask_patiently
 
 TYPE = "protect"
 STEP_S = 100.0
@@ -146,24 +145,29 @@ class Protecting:
             log.warn(f"storage '{storage}' may be too small for all backups that the job keeps")
 
     async def _protect_each(self, guests: Sequence[GuestPlan], log: TaskLog) -> None:
+        tests: list[tuple[GuestPlan, Step]] = []
         for guest in guests:
             try:
                 for part in (part for part in PARTS if guest.part(part).state == "chosen"):
-                    await self._set_up(guest, part, log)
+                    tests += [(guest, step) for step in await self._set_up(guest, part, log)]
             except KvorumError as error:
                 self._failures[guest.label] = error
                 log.line(f"ERROR: {guest.label}: {error}")
-            else:
-                if guest.steps():
-                    log.line(detail(f"{guest.label}: all steps are done"))
+        for guest, step in tests:  # a test protects nothing, and takes as long as a restore
+            await self._take(guest, step, log)
+        for guest in guests:
+            if guest.steps() and guest.label not in self._failures:
+                log.line(detail(f"{guest.label}: all steps are done"))
 
-    async def _set_up(self, guest: GuestPlan, part: Part, log: TaskLog) -> None:
+    async def _set_up(self, guest: GuestPlan, part: Part, log: TaskLog) -> list[Step]:
+        """Take a part's steps, except for its tests. Returns those."""
         async with self._preparing:
             steps = await self._steps_now(guest, part)
             for step in (step for step in steps if step.kind not in _COPIES):
                 await self._take(guest, step, log)
-        for step in (step for step in steps if step.kind in _COPIES):
+        for step in (step for step in steps if step.kind in _COPIES and step.kind != "test"):
             await self._take(guest, step, log)
+        return [step for step in steps if step.kind == "test"]
 
     async def _steps_now(self, guest: GuestPlan, part: Part) -> list[Step]:
         """Returns the steps that a part still needs, with the target and the storage of the first plan."""
@@ -203,7 +207,7 @@ class Protecting:
             if not taken.upid:
                 return taken.warnings
             log.line(detail(f"{guest.label}: task {taken.upid}"))
-            while not (report := await self._report(node, taken.upid)).has_ended:
+            while not (report := await ask_patiently(lambda: self._ask(node, taken.upid))).has_ended:
                 self._show(guest, step, report.progress, log)
         except asyncio.CancelledError:
             with contextlib.suppress(KvorumError):
@@ -223,13 +227,6 @@ class Protecting:
             **on_behalf_of(self._ctx.identity),
         }
         return msgspec.convert(await self._call(node, "POST", request), Taken)
-
-    async def _report(self, node: str, upid: str) -> Report:
-        for _ in range(MAX_FAILURES - 1):  # the node's daemon may be restarting
-            with contextlib.suppress(KvorumError):
-                return await self._ask(node, upid)
-            await clock.sleep(RETRY_DELAY_S)
-        return await self._ask(node, upid)
 
     async def _ask(self, node: str, upid: str) -> Report:
         return msgspec.convert(await self._call(node, "GET", {"upid": upid}, "/task"), Report, strict=False)
