@@ -6,10 +6,14 @@ import os
 from pathlib import Path
 from typing import Any
 
+from backup_server import backup_server
 from three_nodes import Task, ThreeNodes, until
 
+from kvorum.backup.errors import DamagedSource
 from kvorum.backup.twins.copier import Copier
 from kvorum.backup.twins.debts import Twins
+from kvorum.backup.twins.writer import Writer
+from kvorum.core.errors import KvorumError
 from kvorum.core.features import SECOND_COPIES, NodeVersions
 from kvorum.notifications import outages
 from kvorum.storage import Storages
@@ -121,3 +125,33 @@ async def test_an_older_node_gets_its_copies_after_its_upgrade(three_nodes: Thre
     lacking.clear()
     await nodes["n2"].boot()
     await until(lambda: files(nodes, "n2") == files(nodes, "n1"))
+
+
+async def test_a_copy_outlasts_a_lost_answer(three_nodes: ThreeNodes) -> None:
+    nodes, call, errors = three_nodes, Copier._call, [KvorumError("pveproxy restarts")]
+
+    async def lossy(*arguments: Any) -> object:
+        if arguments[-1] == "/task" and errors:
+            raise errors.pop()
+        return await call(*arguments)
+
+    nodes.patch.setattr(Copier, "_call", lossy)
+    await create(nodes)
+    task = await back_up(nodes)
+    assert task.status == "OK" and not errors and files(nodes, "n2"), task.log
+
+
+async def test_damage_in_the_second_place_is_not_the_originals(
+    three_nodes: ThreeNodes, tmp_path: Path
+) -> None:
+    async def read_back(*arguments: object) -> None:
+        raise DamagedSource("it differs from what was written")
+
+    nodes = three_nodes
+    nodes.patch.setattr(Writer, "_run", read_back)
+    await create(nodes)
+    with backup_server(tmp_path / "server") as server:
+        await nodes.call("POST", "/storage", server.settings())
+        task = await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "second-storage": "pbs"})
+        (row,) = await nodes.call("GET", "/nodes/n1/storage/local/content")
+        assert "tried again: it differs" in task.log and owed(nodes) and "verification" not in row, task.log

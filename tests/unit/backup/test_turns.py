@@ -46,3 +46,19 @@ async def test_a_tenants_slow_backup_holds_up_only_its_own_guest() -> None:
         assert "backing up VM 100" in await said.get() and order == [101, 102]
     await job
     assert order == [101, 102, 100]
+
+
+async def test_second_copies_do_not_hold_up_the_next_job() -> None:
+    queue, said = Turns(GuestType.VM.label), asyncio.Queue[str]()
+    first, second = Turn("root", "nas", False, False), Turn("root", "nas", False, False, has_waited=True)
+
+    async def run() -> None:
+        async with queue.take(second, 600, said.put_nowait):
+            pass
+
+    async with queue.take(first, 600, print):
+        job = asyncio.create_task(run())
+        assert "waiting" in await said.get()
+        queue.only_copies(first)
+        assert second.started.is_set()
+        await job

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kvorum.backup.errors import BackupError, DamagedArchive
+from kvorum.backup.twins.debts import age_order
 from kvorum.backup.twins.places import Place, check, other_node
 from kvorum.backup.twins.retention import Held, expired
 from kvorum.backup.vzdump.options import Second
@@ -60,6 +61,22 @@ def test_only_a_good_backup_on_the_same_side_displaces_another(
 ) -> None:
     found = expired([first, second], {"keep-last": 1})
     assert " ".join(f"{each.place.node}:{each.volume.ctime}" for each in found) == removed
+
+
+def test_a_failed_backup_stays_as_long_as_its_twin_which_would_pass_for_a_good_one() -> None:
+    sides = [held("n1", 1) + held("n1", 2, 3, verification=FAILED), held("n2", 1, 2, 3)]
+    for side, node in enumerate(("n1", "n2")):
+        sides[side] += held(node, 4)
+        gone = expired(sides, {"keep-last": 2})
+        sides = [[each for each in backups if each not in gone] for backups in sides]
+    assert [[each.volume.ctime for each in side] for side in sides] == [[1, 3, 4]] * 2
+
+
+def test_owed_copies_are_ordered_by_time_and_not_by_guest() -> None:
+    names = [
+        f"local:backup/vzdump-qemu-{id}-2026_01_0{day}-02_00_00.vma" for day in (1, 2) for id in (100, 101)
+    ]
+    assert sorted({*names}, key=age_order) == names
 
 
 def test_a_year_of_runs_with_a_moving_guest_leaves_the_same_backups_on_both_nodes() -> None:

@@ -24,7 +24,7 @@ from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages, Volume
 from kvorum.storage.identities import ORIGINAL
 from kvorum.store import Store
-from kvorum.tasks.remote import Report
+from kvorum.tasks.remote import Report, ask_patiently
 
 PATH = "/kvorum/nodes/{node}/backup-copies"
 TASK = "backupcopy"
@@ -60,12 +60,16 @@ class Copier:
 
     async def _follow(self, node: str, order: Order, export: str, log: TaskLog) -> Report:
         task = {"upid": await self._call(node, "POST", {"order": msgspec.json.encode(order).decode()})}
-        report = Report(has_ended=False)
+
+        async def ask() -> Report:
+            self._exports.renew(export)
+            if not self._store.membership.is_online(node):
+                return Report(has_ended=True, error=f"node '{node}' is offline")
+            return msgspec.convert(await self._call(node, "GET", task, "/task"), Report, strict=False)
+
         try:
-            while not report.has_ended:
-                self._exports.renew(export)
-                log.progress(report.progress, f"copying the backup to {node}")
-                report = msgspec.convert(await self._call(node, "GET", task, "/task"), Report, strict=False)
+            while not (report := await ask_patiently(ask)).has_ended:
+                log.progress(report.progress, report.activity)
         except BaseException:
             with contextlib.suppress(KvorumError):  # then that task ends with the export
                 await self._peers.call(node, "DELETE", f"{PATH.format(node=node)}/task", task)

@@ -27,6 +27,7 @@ from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
 from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.problems import Object, Problem, Severity
@@ -34,7 +35,7 @@ from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.core.sections import Section
 from kvorum.interface import TaskLog, Work
 from kvorum.notifications import outages
-from kvorum.storage import Storages, Volume, identities, statistics
+from kvorum.storage import Storages, Volume, identities, prune, statistics
 from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.store import Store
@@ -96,6 +97,12 @@ class _Watched:
         if fraction != self.fraction:
             self.fraction, self.owed.moved_at = fraction, clock.now()
         self.log.progress(fraction, text)
+
+
+def age_order(volume: str) -> tuple[float, str]:
+    """Returns the key that sorts the backups of all guests from the oldest to the newest."""
+    parsed = prune.parse_backup_name(volume)
+    return parsed[2].timestamp() if parsed else 0.0, volume
 
 
 class Twins:
@@ -253,7 +260,7 @@ class Twins:
     async def _pay(self, debts: Collection[_Open], log: TaskLog) -> None:
         """Try each debt. A place that is off or fails gets one sentence, however many backups wait."""
         groups: dict[Second, list[_Open]] = {}
-        for each in sorted(debts, key=lambda each: each.debt.volume):
+        for each in sorted(debts, key=lambda each: age_order(each.debt.volume)):
             if each.debt.options.second is not None:
                 groups.setdefault(each.debt.options.second, []).append(each)
         for second, group in groups.items():
@@ -304,7 +311,9 @@ class Twins:
         owed.moved_at, log = clock.now(), _Watched(log, owed)
         try:
             if listed := (await self._backups(volume.storage, debt.vmid)).get(debt.volume):
-                log.line(task_lines.step(f"copying '{volume}' to {place}", f"copying the backup to {place}"))
+                type = GuestType.CONTAINER if prune.is_of_container(debt.volume) else GuestType.VM
+                shown = f"copying the backup of {type.label(debt.vmid)} to {place}"
+                log.line(task_lines.step(f"copying '{volume}' to {place}", shown))
                 with self._storages.volumes.backup_readers.reading(debt.volume, is_busy=False):
                     original = await self._storages.of(volume).details(listed)
                     await self._copier.copy(original, debt.options, place, log)

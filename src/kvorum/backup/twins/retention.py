@@ -47,7 +47,9 @@ def expired(sides: Sequence[Sequence[Held]], rules: Mapping[str, int]) -> list[H
         counted = [each for each in side if each.moment not in protected]
         of_all, of_good = _unkept(counted, rules), _unkept(filter(is_good, counted), rules)
         result += [each for each in counted if each.moment in (of_good if is_good(each) else of_all)]
-    return result
+    # Only the tested backup has the result. Without it, its twin would pass for a good one.
+    untested = {each.moment for side in sides for each in side if not each.test and each not in result}
+    return [each for each in result if each.test != "failed" or each.moment not in untested]
 
 
 def _unkept(backups: Iterable[Held], rules: Mapping[str, int]) -> set[object]:

@@ -179,11 +179,19 @@ class Writer:
     async def _convert(
         self, archive: Archive, order: Order, target: Target, point: str, log: TaskLog
     ) -> Packed:
-        (type, vmid, _), identity = order.subject, order.original.identity or ""
         if isinstance(archive, str):  # a served disk would not tell damage from other errors
             checked = await client.extract(Extract(archive=archive, disks=[]), _shown(log))
             if checked.missing:
                 raise DamagedSource(f"'{archive}' is incomplete: its end is missing")
+        try:
+            return await self._back_up(archive, order, target, point, log)
+        except DamagedSource as error:  # also of the copy's check, or of a repository that does not answer
+            raise BackupError(str(error)) from None
+
+    async def _back_up(
+        self, archive: Archive, order: Order, target: Target, point: str, log: TaskLog
+    ) -> Packed:
+        (type, vmid, _), identity = order.subject, order.original.identity or ""
         content = await client.inspect_backup(archive)
         async with contextlib.AsyncExitStack() as stack:
             socket = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-copy-")), "nbd")

@@ -142,6 +142,7 @@ class BackupJobs:
                 unsaved = await _back_up_settings(job, log)
                 if any(result.file for result in results):
                     if job.twins is not None:  # only now, so that no guest's first copy waits for it
+                        self._turns.only_copies(turn)
                         await job.twins.copy_now(job.owed, log)
                     await self._backups.reclaim(options, log)
                 await hook().run("job-end")

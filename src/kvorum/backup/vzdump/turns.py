@@ -27,6 +27,8 @@ class Turn:
     has_script: bool
     is_on_backup_server: bool
     has_waited: bool = False
+    only_copies: bool = False
+    """Whether the job has made its backups, and is copying them to their second place."""
     vmid: int | None = None
     """The guest that the job is backing up."""
     started: asyncio.Event = field(default_factory=asyncio.Event)
@@ -36,7 +38,8 @@ class Turn:
         scripts, shares_storage = self.has_script + running.has_script, self.storage == running.storage
         if not self.has_waited or scripts == 2 or (scripts and shares_storage):
             return False
-        return self.user != running.user or (running.is_on_backup_server and not shares_storage)
+        is_slow = running.only_copies or (running.is_on_backup_server and not shares_storage)
+        return self.user != running.user or is_slow
 
 
 class Turns:
@@ -98,6 +101,11 @@ class Turns:
         finally:
             turn.vmid = None
             self._guest_is_done.set()
+
+    def only_copies(self, turn: Turn) -> None:
+        """Let waiting jobs pass. A second copy can take hours, and must not cost them their first one."""
+        turn.only_copies = True
+        self._start_next()
 
     def _running(self) -> list[Turn]:
         return [turn for turn in self._queue if turn.started.is_set()]
