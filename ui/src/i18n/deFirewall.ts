@@ -70,7 +70,7 @@ export const deFirewall: FirewallText = {
       "Dafür wird die Firewall des Rechenzentrums eingeschaltet. Die Knoten und alle anderen Gäste bleiben ungefiltert.",
     onText: {
       cluster:
-        "Die Regeln gelten sofort auf allen Knoten und für jeden Gast, dessen eigene Schalter an sind. Die Knoten erreichen einander weiterhin. Falls Sie sich aussperren würden, werden Sie vorher gewarnt.",
+        "Die Regeln gelten sofort für jeden Knoten und Gast, dessen eigene Schalter an sind. Die Knoten erreichen einander weiterhin. Falls Sie sich aussperren würden, werden Sie vorher gewarnt.",
       host: "Der eigene Verkehr des Knotens wird gefiltert, solange die Firewall des Rechenzentrums an ist. Falls Sie sich aussperren würden, werden Sie vorher gewarnt.",
       guest:
         "Standardmäßig nimmt der Gast dann nur noch eingehende Verbindungen an, die eine Regel erlaubt. Seine Konsole funktioniert weiter.",

@@ -60,7 +60,7 @@ export const enFirewall = {
       "The datacenter's firewall is turned on for this. The nodes and all other guests stay unfiltered.",
     onText: {
       cluster:
-        "The rules take effect at once on all nodes, and for each guest whose own switches are on. The nodes still reach each other. If you would lock yourself out, you are warned first.",
+        "The rules take effect at once for each node and guest whose own switches are on. The nodes still reach each other. If you would lock yourself out, you are warned first.",
       host: "The node's own traffic is filtered while the datacenter's firewall is on. If you would lock yourself out, you are warned first.",
       guest:
         "By default, the guest then accepts only the incoming connections that a rule allows. Its console keeps working.",
