@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
+import pytest
 from backup_server import backup_server
-from three_nodes import Task, ThreeNodes, until
+from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.backup.errors import DamagedSource
 from kvorum.backup.twins.copier import Copier
@@ -16,6 +18,7 @@ from kvorum.backup.twins.writer import Writer
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import SECOND_COPIES, NodeVersions
 from kvorum.notifications import outages
+from kvorum.notifications.notifier import Notifier
 from kvorum.storage import Storages
 from kvorum.storage.model import StorageStatus
 
@@ -155,3 +158,13 @@ async def test_damage_in_the_second_place_is_not_the_originals(
         task = await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "second-storage": "pbs"})
         (row,) = await nodes.call("GET", "/nodes/n1/storage/local/content")
         assert "tried again: it differs" in task.log and owed(nodes) and "verification" not in row, task.log
+
+
+async def test_a_job_fails_if_the_copy_finds_its_new_backup_damaged(three_nodes: ThreeNodes) -> None:
+    await create(nodes := three_nodes)
+    nodes.patch.setattr(Copier, "copy", AsyncMock(side_effect=DamagedSource("it is cut off")))
+    nodes.patch.setattr(Notifier, "notify", notify := AsyncMock())
+    with pytest.raises(TaskFailed, match="job errors"):
+        await back_up(nodes)
+    (event,) = (call.args[0] for call in notify.call_args_list if call.args[0].type == "vzdump")
+    assert event.data["status"] == "backup failed" and "it is cut off" in event.data["logs"]

@@ -73,6 +73,8 @@ class _Open:
     """The second node, if it had only just returned at the last attempt, and no other fault is known."""
     moved_at: float = 0.0
     """When the running copy last made progress."""
+    damage: str = ""
+    """What the copy has found wrong with the backup itself."""
 
     @property
     def is_stalled(self) -> bool:
@@ -157,12 +159,16 @@ class Twins:
         """Apply a job's retention to a guest's backups in both places. Raises ``KvorumError``."""
         await self._copier.prune(vmid, identities.token_of(self._store, vmid), options, log)
 
-    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> None:
-        """Copy the new backups of a run, and what their guests owe from earlier runs. Failures only warn."""
+    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]:
+        """Copy the new backups of a run, and what their guests owe from earlier runs. Failures only warn.
+
+        Returns the error for each guest whose new backup is damaged.
+        """
         new = [self._open[volume] for volume in volumes if volume in self._open]
         guests = {(each.debt.vmid, each.debt.options.second) for each in new}
         earlier = [each for each in self._idle() if (each.debt.vmid, each.debt.options.second) in guests]
         await self._pay([*earlier, *new], log)
+        return {each.debt.vmid: each.damage for each in new if each.damage}
 
     def release(self, volumes: Collection[str]) -> None:
         """Leave the remaining debts of a run that has ended to the background."""
@@ -319,6 +325,7 @@ class Twins:
                     await self._copier.copy(original, debt.options, place, log)
                 log.line(task_lines.result(f"the second copy is on {place}, and has been checked"))
         except DamagedSource as error:
+            owed.damage = str(error)
             log.warn(f"no second copy: {error}; back the guest up again")
             result = Verification(state="failed", time=int(time.time()), text=str(error))
             await Backups.of(self._storages.of(volume)).save_verification(volume, result)

@@ -7,7 +7,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
 
@@ -43,7 +43,7 @@ class SecondCopies(Protocol):
 
     async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None: ...
     async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None: ...
-    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> None: ...
+    async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]: ...
     def release(self, volumes: Collection[str]) -> None: ...
 
 
@@ -143,7 +143,8 @@ class BackupJobs:
                 if any(result.file for result in results):
                     if job.twins is not None:  # only now, so that no guest's first copy waits for it
                         self._turns.only_copies(turn)
-                        await job.twins.copy_now(job.owed, log)
+                        damaged = await job.twins.copy_now(job.owed, log)
+                        results[:] = [_unless_damaged(each, damaged.get(each.vmid), log) for each in results]
                     await self._backups.reclaim(options, log)
                 await hook().run("job-end")
             except BaseException as error:
@@ -240,6 +241,13 @@ async def _back_up_settings(job: BackupJob, log: InfoLog) -> str:
     except KvorumError as error:
         return str(error)
     return ""
+
+
+def _unless_damaged(result: Result, damage: str | None, log: InfoLog) -> Result:
+    if not damage:
+        return result
+    log.error(f"Backup of VM {result.vmid} failed - {damage}")
+    return replace(result, file="", size=0, lines=(*result.lines, log.lines[-1]))
 
 
 def _now() -> str:
