@@ -22,6 +22,8 @@ from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
 from kvorum.store.cluster_log import Severity
 
+_NO_MAIL = "this node has no mail server"
+
 
 def configuration(store: Store) -> Configuration:
     """Returns the current notification targets and matchers.
@@ -53,11 +55,12 @@ class Notifier:
         names = await choose(Question(text, notification, event.follows))
         if event.ends:
             names += await choose(Question(text, replace(notification, severity=event.ends)))
-        for name in dict.fromkeys(names):
-            if await self._is_set_up(name):
-                await self._deliveries.put(notification, name)
-        if not names and not event.follows:
-            self._deliveries.skip(notification, matching.why_unrouted(configuration(self._store)))
+        usable = [name for name in dict.fromkeys(names) if await self._is_set_up(name)]
+        for name in usable:
+            await self._deliveries.put(notification, name)
+        if not usable and not event.follows:
+            cause = _NO_MAIL if names else matching.why_unrouted(configuration(self._store))
+            self._deliveries.skip(notification, cause)
 
     async def mail(self, event: Event, mailto: Sequence[str]) -> None:
         """Mail an event to these addresses with the node's sendmail, without using the matchers."""
@@ -87,7 +90,7 @@ class Notifier:
         if target is None or target.disabled:
             raise TargetGone("the target is disabled or was removed")
         if not await self._is_set_up(waiting.target):
-            raise TargetGone("this node has no mail server")
+            raise TargetGone(_NO_MAIL)
         return await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
 
     async def _is_set_up(self, name: str) -> bool:

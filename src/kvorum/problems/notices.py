@@ -43,7 +43,7 @@ OWN_TYPE: Mapping[str, str] = {
     "storage-full": "storage-full",
 }
 """The codes that another type of notification reports, each with that type."""
-_UNTOLD = frozenset({*OWN_TYPE, "ha-disarmed", "settings-key-unsaved"})
+_UNTOLD = frozenset({*OWN_TYPE, "ha-disarmed", "settings-key-unsaved", "notification-target-missing"})
 """An administrator who has disarmed HA, or has added a job, needs no message about that."""
 _DETAILS = ("reason", "cause", "signs")
 """The values that may change while a failure lasts, such as its error message."""

@@ -437,4 +437,5 @@ async def test_the_untouched_built_in_target_rests_without_a_mail_server(tmp_pat
     node.sendmail.unlink()
     async with node.running() as notifier:
         await notifier.notify(EVENT)
-        assert not node.deliveries.waiting and not node.notes and await node.problems() == []
+        assert not node.deliveries.waiting and await node.problems() == []
+        assert ["reaches no target: this node has no mail server" in note for note in node.notes] == [True]

@@ -202,6 +202,7 @@ async def test_a_storage_that_cannot_be_used_gives_its_reason(tmp_path: Path) ->
             await asyncio.sleep(0.1)
 
 
+PHONE = {"notifications.cfg": "gotify: phone\n\tserver https://example.com\n\nmatcher: m\n\ttarget phone\n"}
 JOB = "vzdump: nightly\n\tall 1\n\tschedule 02:00\n"
 GUEST = "nodes/n1/qemu-server/100.conf"
 ROOT_WITH_MAIL = "user:root@pam:1:0:::admin@example.com:::\n"
@@ -233,11 +234,12 @@ quorum {
     ("files", "expected"),
     [
         ({}, None),
-        ({GUEST: "vga: std\n", "jobs.cfg": JOB}, None),
+        ({GUEST: "vga: std\n", "jobs.cfg": JOB, **PHONE}, None),
+        ({"jobs.cfg": JOB}, "target"),
         ({GUEST: "vga: qxl\n"}, "spice"),
         ({GUEST: "vga: nonsense\ntpmstate0: ?\n"}, None),
         ({GUEST: "tpmstate0: local:100/vm-100-disk-0.raw,version=v2.0\n"}, "tpm"),
-        ({"jobs.cfg": JOB + "\tcompress lzo\n"}, "backup"),
+        ({"jobs.cfg": JOB + "\tcompress lzo\n", **PHONE}, "backup"),
         ({"jobs.cfg": JOB + "\tcompress lzo\n\tnode n2\n"}, None),
         ({"jobs.cfg": JOB + "\tcompress lzo\n\tenabled 0\n"}, None),
         ({"jobs.cfg": JOB + "\tmailto admin@example.com\n"}, "mail"),
@@ -261,7 +263,8 @@ async def test_a_package_is_only_missed_if_something_configured_needs_it(
     guests: Any = SimpleNamespace(starter=starter, registry=Registry(store))
     device: Any = SimpleNamespace(installed=lambda: False)
     found = codes(await packages.check(store, guests, device))
-    assert found == ([f"{expected}-package-missing"] if expected else [])
+    code = "notification-target-missing" if expected == "target" else f"{expected}-package-missing"
+    assert found == ([code] if expected else [])
 
 
 async def test_a_failing_storage_is_an_event_but_its_usage_is_not() -> None:

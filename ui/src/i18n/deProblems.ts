@@ -313,6 +313,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Benachrichtigungsziel {target} pausiert, weil sein Server die Anmeldung ablehnt.|Korrigieren Sie die Anmeldedaten. Stimmen sie, testen Sie das Ziel.",
     "backup-mail-undelivered":
       "Die Mails von Backups an „mailto“ kommen nicht an: {reason}.|„pvecm notifications status“ nennt den Knoten. Reparieren Sie dessen Mailserver.",
+    "notification-target-missing":
+      "Niemand wird benachrichtigt, wenn ein Backup scheitert oder ein Knoten ausfällt.|Fügen Sie ein Ziel für Benachrichtigungen hinzu, etwa ntfy oder einen SMTP-Server.",
     "mail-package-missing":
       "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "qdevice-lost":

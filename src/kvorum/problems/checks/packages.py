@@ -38,6 +38,10 @@ async def check(store: Store, guests: GuestManager, device: LocalDevice) -> list
         problems += [_lzop(job) for job, options in backups.items() if options.get("compress") == "lzo"]
     if str(SENDMAIL) in missing and _wants_mail(store, backups.values()):
         problems.append(_mail())
+    elif (
+        str(SENDMAIL) in missing and backups and [each.origin for each in _used_targets(store)] == ["builtin"]
+    ):
+        problems.append(_no_target())
     cluster = configuration_of(store)
     if cluster is not None and cluster.device is not None and not await asyncio.to_thread(device.installed):
         problems.append(_qdevice(node))
@@ -142,6 +146,16 @@ def _mail() -> Problem:
         remedy="Run 'apt install postfix' on the affected nodes. Or send mail through a target of type smtp, "
         "and disable the targets of type sendmail.",
         values={"packages": "postfix"},
+    )
+
+
+def _no_target() -> Problem:
+    return Problem(
+        code="notification-target-missing",
+        severity=Severity.NOTICE,
+        object=Object.cluster(),
+        message="Nobody is notified if a backup or a node fails.",
+        remedy="Add a target for notifications, such as ntfy or an SMTP server.",
     )
 
 
