@@ -17,7 +17,7 @@ from kvorum.access.files import user_cfg
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.cluster.keys.node_files import CA
-from kvorum.core import plain_text
+from kvorum.core import lenient, plain_text
 from kvorum.core.entry_checks import words
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.sections import Section, SectionFile
@@ -29,7 +29,7 @@ from kvorum.guests.registry import owners
 from kvorum.ha.settings import config as ha
 from kvorum.moving import firewall, guests, storages
 from kvorum.moving.archive import Archive
-from kvorum.moving.hold import RESTORED
+from kvorum.moving.hold import RECORD, RESTORED, Waiting
 from kvorum.moving.plan import Move, Part, Plan, joined
 from kvorum.replication.copies import record as copies
 from kvorum.replication.jobs import config as replication
@@ -55,7 +55,8 @@ STATE = re.compile(
     re.VERBOSE,
 )
 """The files that are true only of the former cluster's machines and disks."""
-_OF_GUEST = ("identities/{}", "priv/cloudinit/{}", "firewall/{}.fw", "waivers/{}")
+_OF_DISKS = "replaced-disks/{}"
+_OF_GUEST = ("identities/{}", "priv/cloudinit/{}", "firewall/{}.fw", "waivers/{}", _OF_DISKS)
 _OF_ANY_GUEST = re.compile("|".join(each.format(r"\d+") for each in _OF_GUEST))
 _PAUSED = {
     replication.FILE: "replication jobs",
@@ -90,7 +91,7 @@ def begin(edit: Edit, archive: Archive, name: str, present: StorageConfig, plan:
         is_unfinished = re.search(r"(?m)^lock: (?:create|destroyed)$", archive.text(path))
         if not (is_test_vm(vmid) or is_unfinished or _is_selftest(archive, vmid)):
             known = copies.decode(archive.store.get(copies.path(vmid), b""))
-            lost[vmid] = Guest(path, known.primary if known else node)
+            lost[vmid] = Guest(path, known.primary if known else node, _is_held(archive, node, vmid))
     own = _adopt_storages(move, present)
     for path, data in archive.store.items():
         if STATE.fullmatch(path) or path in own:
@@ -116,6 +117,14 @@ def begin(edit: Edit, archive: Archive, name: str, present: StorageConfig, plan:
         plan.add(Part.LEFT_OUT, "the QDevice; set it up again when the nodes have joined")
     if archive.text(ha.FENCING).strip():
         plan.add(Part.LEFT_OUT, "the fence devices, which may lead to other machines now; add them again")
+    if (before := lenient.from_json(archive.store.get(records.FILE, b""), Record)) and before.guests:
+        plan.add(Part.LEFT_OUT, f"guests that had not come back from {before.archive}", *before.guests)
+
+
+def _is_held(archive: Archive, node: str, vmid: int) -> bool:
+    if (data := archive.store.get(RECORD.format(node=node))) is None:
+        return False
+    return (move := lenient.from_json(data, Waiting)) is None or vmid in move.guests
 
 
 def _is_selftest(archive: Archive, vmid: int) -> bool:
@@ -224,10 +233,13 @@ def arrive(edit: Edit, with_disks: Collection[int] = ()) -> None:
         if vmid in adopted:
             config = former_config(edit, vmid, record.guests[vmid])
             config = config.edit({}, frozenset({"lock"})) if config.lock == "backup" else config
+            if record.guests[vmid].is_held and not config.lock:
+                config = config.edit({"lock": "migrate"})
             edit.write(config.type.config_path(edit.store.node, vmid), config.document.render())
             disk_ids.write(edit, vmid, {})  # no former replica counts for these disks
         for path in (each.format(vmid) for each in _OF_GUEST):
-            if edit.exists(waiting(path)) and (vmid in adopted or not edit.exists(path)):
+            is_outdated = edit.exists(path) or path == _OF_DISKS.format(vmid)
+            if edit.exists(waiting(path)) and (vmid in adopted or not is_outdated):
                 edit.write(path, edit.text(waiting(path)))
             edit.delete(waiting(path))
         edit.delete(waiting(record.guests[vmid].path))

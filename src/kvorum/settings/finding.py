@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -35,6 +35,8 @@ class Opened:
     storage: str
     content: Archive
     tar: bytes = field(repr=False)
+    doubts: tuple[str, ...]
+    """The sentences that say why the archive may be outdated."""
 
 
 class _Preview:
@@ -109,13 +111,23 @@ async def open_archive(storages: Storages, key: Key, wanted: str) -> Opened:
     cause = ""
     for storage in (storage for name, storage in own if name == chosen):
         try:
-            return Opened(
-                chosen, storage, *await saving.opened(shelves.shelf_of(storages.get(storage)), chosen, key)
-            )
+            content, tar = await saving.opened(shelves.shelf_of(storages.get(storage)), chosen, key)
+            return Opened(chosen, storage, content, tar, (*_doubts(chosen, content, listed, failures),))
         except KvorumError as error:
             cause = str(error)
     older = next((f"take the one before with '--archive {n}'" for n, _ in own if n < chosen), "")
     raise KvorumError(f"{cause}; {older or 'add a storage that has another one'}")
+
+
+def _doubts(chosen: Name, content: Archive, listed: list[tuple[Name, str]], failures: Plan) -> Iterator[str]:
+    newer, nodes = [name for name, _ in listed if name.time > chosen.time], content.nodes
+    if name := next((name for name in newer if name.key != chosen.key and name.node in nodes), None):
+        yield f"{name} is newer, but has another key; if it is of this cluster, give the newer key file"
+    if any(name.key == chosen.key for name in newer):
+        yield "these are not the newest settings; check that each surviving disk is still that of its guest"
+    if failed := failures.lines(Part.NOTE):
+        yield "a storage that can't be read may have newer settings and backups"
+        yield from failed
 
 
 async def volumes(storages: Storages, plan: Plan) -> Found:

@@ -26,6 +26,7 @@ HANDED_OUT = "priv/settings-key.handed-out"
 """Has a digest of the key, and of each storage, in the last key file that the user has got."""
 _KEY = re.compile(r"[A-Za-z0-9_-]{43}=")
 _ABOUT = "Keep this file secret, and outside the cluster. 'pvecm settings restore FILE' needs it."
+_OF_ACCESS = ("username", "fingerprint", "domain", "port", "namespace", "subdir", "content-dirs")
 _NOT_NEEDED = ("nodes", "disable", "encryption-key", "master-pubkey")
 
 
@@ -131,7 +132,7 @@ def _for_backups(config: StorageConfig) -> list[StorageEntry]:
 
 
 def _mark(store: Store, entry: StorageEntry) -> str:
-    names = sorted({"username", "fingerprint", *(each.key for each in entry.kind.settings if each.required)})
+    names = sorted({*_OF_ACCESS, *(each.key for each in entry.kind.settings if each.required)})
     secrets = (password_of(store, entry.id, name) for name in SECRETS)
     return _digest("\n".join((entry.id, *(entry.options.get(name, "") for name in names), *secrets)))
 

@@ -39,8 +39,11 @@ def _certified(archive: Archive, node: str) -> set[str]:
     return {str(address) for address in names.get_values_for_type(x509.IPAddress) if not address.is_loopback}
 
 
-async def check_gone(record: Record, gone: Collection[str]) -> None:
-    """Raise ``Conflict`` if a former node answers. For those in ``gone``, only their certificate counts."""
+async def check_gone(record: Record, gone: Collection[str], *, is_first: bool = False) -> None:
+    """Raise ``Conflict`` if a former node answers. For those in ``gone``, only their certificate counts.
+
+    Before the first run, another cluster's certificate proves nothing: the node may have joined that cluster.
+    """
     own = await asyncio.to_thread(local_addresses)
     places = [
         (node, each) for node, all in record.members.items() for each in all if _normal(each) not in own
@@ -54,7 +57,7 @@ async def check_gone(record: Record, gone: Collection[str]) -> None:
                 "instead, or switch it off for good"
             )
     for (node, address), answer in zip(places, answers, strict=True):
-        if answer is True and node not in gone:
+        if (answer is True or (answer and is_first)) and node not in gone:
             raise Conflict(
                 f"a machine answers at {address}, the address of the former node '{node}'; switch it off, or "
                 f"add '--gone {node}' if it is another machine or was installed anew"

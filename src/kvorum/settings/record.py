@@ -27,6 +27,8 @@ class Guest(msgspec.Struct, frozen=True):
     """Its configuration in the archive."""
     primary: str
     """The former node that had its present disks."""
+    is_held: bool = False
+    """Whether its move into the former cluster was unconfirmed, so that an old server may still run it."""
 
 
 class Record(msgspec.Struct, frozen=True):

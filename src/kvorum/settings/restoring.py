@@ -48,6 +48,8 @@ from kvorum.tasks.remote import report as report_on
 TASK = "settingsrestore"
 KEPT = "restored-settings.tar.gz"
 WAIT_S = 120.0
+_UNSEEN = "make sure that all former nodes are off; behind a cut network, their guests would run twice"
+_HELD = "these guests were moving in; unlock and start them only if their old server no longer runs them"
 _DEFAULTS = "etc/vzdump.conf"
 
 
@@ -102,7 +104,10 @@ class Restore:
         edit, plan, wishes = Edit(self._store), adoption.new_plan(), self._wishes
         old = self._settle(plan, edit)
         record = adoption.unfinished(edit)
-        await members.check_gone(record, wishes.gone)
+        await members.check_gone(record, wishes.gone, is_first=self._opened is not None)
+        if self._opened is not None:
+            for text in (_UNSEEN, *self._opened.doubts):
+                plan.add(Part.NOTE, text)
         # An interrupted restore's volumes have the names of the lost ones, until they are cleaned up.
         notes = await asyncio.to_thread(read_all, self._storages.node_folder / "unfinished", Note)
         taken = {*self._store.guests(), *(str(note.vmid) for _, note in notes if isinstance(note, Note))}
@@ -144,7 +149,7 @@ class Restore:
         return old
 
     def _plan_guests(self, edit: Edit, old: str, found: Found, taken: set[str], plan: Plan) -> None:
-        lost = adoption.unfinished(edit).guests
+        lost = (record := adoption.unfinished(edit)).guests
         for vmid, guest in sorted(lost.items()):
             self._configs[vmid] = config = adoption.former_config(edit, vmid, guest)
             if adoption.is_back(edit, vmid):
@@ -167,6 +172,12 @@ class Restore:
                 plan.add(Part.NOTE, "these volumes stay unused, and may have newer data", *way.spare)
             if config.lock not in ("", "backup") and not (way.obstacle or way.backup):
                 plan.add(Part.NOTE, "these guests were locked; check their disks, then unlock them", vmid)
+            if guest.is_held:
+                plan.add(Part.NOTE, _HELD, vmid)
+        identities = {vmid: adoption.former_identity(edit, vmid) for vmid in lost}
+        for backup in ways.of_later_guests(found, identities, record.time):
+            if str(backup.vmid) not in taken:
+                plan.add(Part.LEFT_OUT, "newer backups of guests that the settings don't know", backup.volid)
         if unknown := sorted(id for id in found.disks if id and id not in lost and str(id) not in taken):
             plan.add(Part.LEFT_OUT, "the disks of guests that the settings don't know", *unknown)
 
@@ -200,11 +211,10 @@ class Restore:
 
     def _commit(self, edit: Edit) -> None:
         old = self._settle(Plan(), edit)
-        adoption.arrive(edit, [id for id, way in self._ways.items() if not (way.backup or way.obstacle)])
+        adopted = {id for id, way in self._ways.items() if not (way.backup or way.obstacle)}
+        adoption.arrive(edit, adopted)
         path = RESTORED.format(node=self._store.node)
-        earlier = (
-            name for name in edit.text(path).split()[1:] if owner(VolumeId.parse(name)) not in self._ways
-        )
+        earlier = (name for name in edit.text(path).split()[1:] if owner(VolumeId.parse(name)) not in adopted)
         spare = sorted({*earlier, *(name for way in self._ways.values() for name in way.spare)})
         edit.update(path, "".join(f"{line}\n" for line in (old, *spare)))
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.twins import places
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.core.errors import KvorumError
@@ -23,12 +24,12 @@ from kvorum.interface import ROOT, Peers
 from kvorum.moving import archive, before_move
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
-from kvorum.settings import keys, shelves
+from kvorum.settings import keys, record, shelves
 from kvorum.settings.keys import Key
 from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
-from kvorum.store import File, Store, edit_files, restore_marker
+from kvorum.store import Edit, File, Store, edit_files, restore_marker
 from kvorum.store.node_versions import node_versions
 
 NODE_BYTES = 8 << 20
@@ -36,6 +37,7 @@ NODE_BYTES = 8 << 20
 READ_S = 60.0
 PATH = "/kvorum/nodes/{node}/settings"
 _FURTHER = ("/etc/netplan", "/etc/NetworkManager/system-connections", "/etc/default/pveproxy")
+_SKEW_S = 600
 _SKIPPED = "not-saved.txt"
 
 
@@ -59,6 +61,17 @@ async def opened(shelf: Shelf, name: Name, key: Key) -> tuple[Archive, bytes]:
     if (content.node, content.time) != (name.node, name.time):
         raise KvorumError(f"'{name}' is another archive that was renamed")
     return content, data
+
+
+async def _earlier(shelf: Shelf, key: Key) -> list[Name]:
+    """Returns a key's archives, the newest first. A future time counts only if the key has signed it."""
+    names = [name for name in await shelf.names() if name.key == key.id]
+    while names and names[0].time > time.time() + _SKEW_S:
+        with contextlib.suppress(KvorumError):
+            await opened(shelf, names[0], key)
+            break
+        del names[0]
+    return names
 
 
 class Saver(ClusterSettings):
@@ -108,7 +121,7 @@ class Saver(ClusterSettings):
         shelf, node = shelves.shelf_of(backup_storage(self._storages, storage)), self._store.node
         async with self._turn:
             await shelf.prepare()
-            earlier = [name for name in await shelf.names() if name.key == key.id]
+            earlier = await _earlier(shelf, key)
             # The new archive must sort last, also within one second, or after a clock was set back.
             name = Name(max(int(time.time()), earlier[0].time + 1 if earlier else 0), node, key.id)
             files = await self._of_all_nodes(key, shelf, earlier, log)
@@ -118,9 +131,16 @@ class Saver(ClusterSettings):
                 limit = f"{shelves.MAX_BYTES >> 20} MiB"
                 raise KvorumError(f"they take more than {limit}; remove large files from /etc/pve")
             await shelf.write(name, data)
-            await opened(shelf, name, key)
+            try:
+                await opened(shelf, name, key)
+            except KvorumError:
+                with contextlib.suppress(KvorumError):  # it would count as the newest, also for retention
+                    await shelf.remove([name])
+                raise
             log.line(f"the cluster's settings are backed up on '{storage}'")
-            if old := shelves.expired(name, earlier, rules):
+            # Only the archive of an unfinished restore can bring back the guests that still wait.
+            needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
+            if old := [each for each in shelves.expired(name, earlier, rules) if str(each) != needed]:
                 try:
                     await shelf.remove(old)
                 except KvorumError as error:
@@ -137,6 +157,9 @@ class Saver(ClusterSettings):
 
         def read() -> str:
             system = before_move.System(self.root, NODE_BYTES)
+            with contextlib.suppress(KvorumError):
+                if script := DefaultsFile(self.root / "etc").read().get("script"):
+                    paths.append(str(script))
             system.save([*_FURTHER, *paths])
             if system.skipped:
                 system.files[_SKIPPED] = Saved("\n".join(system.skipped).encode(errors="replace"), 0o600)
@@ -149,6 +172,8 @@ class Saver(ClusterSettings):
             raise KvorumError(
                 f"node '{node}' can't read its files in {READ_S:g} s; check its disks"
             ) from None
+        except OSError as error:
+            raise KvorumError(f"node '{node}' can't read '{error.filename}': {error.strerror}") from None
 
     async def _of_all_nodes(
         self, key: Key, shelf: Shelf, earlier: Sequence[Name], log: Log

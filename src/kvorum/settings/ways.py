@@ -6,6 +6,7 @@ replica or a last state, which may be old or half written.
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.core.ids import VolumeId
@@ -74,6 +75,18 @@ def choose(config: GuestConfig, identity: str, found: Found, *, is_home: bool, s
     if not backups:
         return Way(None, "a disk is missing, and no good backup is within reach", spare)
     return Way(max(backups, key=lambda each: (each.ctime, each.volid)), spare=spare)
+
+
+def of_later_guests(found: Found, identities: Mapping[int, str], since: int) -> Iterator[Volume]:
+    """Yields each id's newest backup, if it is from after ``since`` and has none of the ``identities``."""
+    for vmid, backups in found.backups.items():
+        newest = max(backups, key=lambda each: each.ctime)
+        if (
+            vmid
+            and newest.ctime > since
+            and not VmIdentity(identities.get(vmid, "")).owns_backup(newest.identity)
+        ):
+            yield newest
 
 
 def _place(volume: VolumeId) -> tuple[str, str]:

@@ -8,7 +8,7 @@ import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from backup_server import backup_server
@@ -20,7 +20,8 @@ from kvorum.access import read_users
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.settings import members, record
+from kvorum.moving.before_move import System
+from kvorum.settings import members, record, shelves
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership
 from kvorum.tasks import TaskRunner
@@ -158,6 +159,8 @@ async def test_the_second_place_has_every_nodes_files_for_root_alone(three_nodes
     cluster, job = three_nodes, {"settings": 1, "storage": "local", "prune-backups": "keep-last=1"}
     (cluster["n3"].root / "host/etc").mkdir(parents=True)
     (cluster["n3"].root / "host/etc/fstab").write_text("of n3")
+    (cluster["n3"].root / "host/etc/vzdump.conf").write_text("script: /etc/hook\n")
+    (cluster["n3"].root / "host/etc/hook").touch()
     await cluster.run("POST", VZDUMP, job | {"second-node": "n2"})
     await cluster["n3"].kill()
     for second in ({"second-node": "n2"}, {"second-node": "n3"}):
@@ -165,7 +168,7 @@ async def test_the_second_place_has_every_nodes_files_for_root_alone(three_nodes
     assert len(await cluster.call("GET", PATH, on="n2")) == 1
     await cluster.call("POST", f"{PATH}/export", {"file": (file := cluster.root / "out.tar.gz")}, on="n2")
     with tarfile.open(file) as tar:
-        assert tar.extractfile("nodes/n3/etc/fstab").read() == b"of n3"
+        assert tar.extractfile("nodes/n3/etc/fstab").read() == b"of n3" and tar.getmember("nodes/n3/etc/hook")
     await cluster.run("POST", VZDUMP, job | {"second-storage": "shared"})
     assert len(list(cluster.root.glob("shared/dump/settings/*"))) == 1
 
@@ -179,3 +182,46 @@ async def test_the_second_place_has_every_nodes_files_for_root_alone(three_nodes
     folder.touch()
     with pytest.raises(TaskFailed, match="settings are not backed up"):
         await cluster.run("POST", VZDUMP, job | {"storage": "shared"})
+
+
+async def test_a_bad_archive_displaces_no_good_one(three_nodes: ThreeNodes) -> None:
+    cluster, job = three_nodes, {"settings": 1, "storage": "local", "prune-backups": "keep-last=2"}
+    await cluster.run("POST", VZDUMP, job)
+    (good,) = (folder := cluster["n1"].paths.state / "vz/dump/settings").iterdir()
+    for fault in (
+        (shelves, "_file_content", lambda path: path.read_bytes() if path == good else b""),
+        (System, "save", Mock(side_effect=OSError(5, "Input/output error"))),
+    ):
+        with (
+            pytest.MonkeyPatch.context() as patch,
+            pytest.raises(TaskFailed, match="settings are not backed up"),
+        ):
+            patch.setattr(*fault)
+            await cluster.run("POST", VZDUMP, job)
+        assert list(folder.iterdir()) == [good]
+    shutil.copy(good, folder / f"{good.name.rpartition('-')[0]}-29991231T235959Z")
+    await cluster.run("POST", VZDUMP, job)
+    assert good.exists() and len(await cluster.call("GET", PATH)) == 3
+
+
+async def test_the_plan_has_doubts_and_a_waiting_guest_loses_nothing(three_nodes: ThreeNodes) -> None:
+    old, job = three_nodes, {"settings": 1, "storage": "local", "prune-backups": "keep-last=1"}
+    await old.create(100, "n1", scsi0="local:0.001", scsi1="local:0.001")
+    survivor, lost = (disk.volume for disk in old.config(100).disks.values())
+    await old.run("POST", VZDUMP, job)
+    request = {"keyfile": await old.call("POST", f"{PATH}/key")}
+    old.image("n1", lost).unlink()
+    (archive,) = (dump := old["n1"].paths.state / "vz/dump").glob("settings/*")
+    (newer := dump / "settings/settings-00000000-n1-20990101T000000Z").touch()
+    (dump / "vzdump-qemu-105-2099_01_01-00_00_00.vma").touch()
+    async with fresh_after(old) as new:
+        plan = await new.call("POST", f"{PATH}/plan", request)
+        assert newer.name in plan and "vzdump-qemu-105" in plan and "would run twice" in plan
+        await new.run("POST", f"{PATH}/restore", request | {"yes": 1})
+        await new.store.write("nodes/n1/qemu-server/100.conf", "name: other\n")
+        await new.run("POST", f"{PATH}/restore", request | {"yes": 1})
+        with pytest.raises(KvorumError, match="survived the cluster's loss"):
+            await new["n1"].service(Storages).volumes.remove(survivor)
+        await new.run("POST", f"{PATH}/release")
+        await new.run("POST", VZDUMP, job)
+        assert archive.name in str(await new.call("GET", PATH))

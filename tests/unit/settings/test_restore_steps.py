@@ -212,8 +212,8 @@ async def test_a_former_node_is_told_from_a_reinstalled_one(
         for each in (authority, other)
     )
 
-    def answer_twice() -> None:
-        for _ in range(2):
+    def answer() -> None:
+        for _ in range(4):
             peer = context.wrap_socket(listener.accept()[0], True, do_handshake_on_connect=False)
             with peer, contextlib.suppress(OSError):
                 peer.recv(1)
@@ -227,10 +227,14 @@ async def test_a_former_node_is_told_from_a_reinstalled_one(
             await members.check_gone(former, ())
         await members.check_gone(former, ["n2"])
         listener.listen()
-        server = asyncio.create_task(asyncio.to_thread(answer_twice))
+        server = asyncio.create_task(asyncio.to_thread(answer))
         with pytest.raises(Conflict, match="'n2' still answers"):
             await members.check_gone(former, ["n2"])
         await members.check_gone(reinstalled, ())
+        # It may also be the former node with its guests, after a join or with a renewed authority.
+        with pytest.raises(Conflict, match="--gone n2"):
+            await members.check_gone(reinstalled, (), is_first=True)
+        await members.check_gone(reinstalled, ["n2"], is_first=True)
         await server
 
 
@@ -246,3 +250,35 @@ def test_the_command_shows_its_plan_without_any_option(capsys: pytest.CaptureFix
     client = Mock(call=Mock(return_value="the plan"))
     assert confirmed_values(method, {"keyfile": "key"}, client, lambda question: "yes") == {"yes": "1"}
     assert capsys.readouterr().out == "the plan\n"
+
+
+@pytest.mark.parametrize(
+    ("held", "locked"), [('{"old": "pve", "guests": [100]}', [100]), ("?", [100]), ('{"old": "pve"}', [])]
+)
+async def test_a_guest_that_an_old_server_may_still_run_comes_back_locked(
+    held: str, locked: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(FORMER, "nodes/n1/priv/move-in.json", held)
+    now = texts(await restored(100, 101))
+    assert [id for id in (100, 101) if "lock: migrate" in now[f"nodes/n1/qemu-server/{id}.conf"]] == locked
+
+
+async def test_only_surviving_disks_keep_their_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    for vmid in (100, 101):
+        monkeypatch.setitem(FORMER, f"replaced-disks/{vmid}", "{}")
+    store = await restored(100)
+    await store.write("nodes/n1/qemu-server/101.conf", "")
+    await store.write("identities/101", FORMER["identities/101"])
+    await release(store)
+    assert [path for path in texts(store) if "replaced-disks" in path] == ["replaced-disks/100"]
+
+
+async def test_the_key_is_due_when_the_archives_move_to_another_namespace() -> None:
+    store, text = (
+        MemoryStore(),
+        "pbs: far\n\tserver 192.0.2.9\n\tdatastore main\n\tusername a@pbs\n\tcontent backup\n",
+    )
+    await store.write("jobs.cfg", "vzdump: a\n\tsettings 1\n\tstorage far\n")
+    await edit_files(store, partial(keys.hand_out, config=StorageConfig.parse(text)), who="")
+    for line in ("namespace other", "port 8008"):
+        assert keys.is_due(store, StorageConfig.parse(f"{text}\t{line}\n"))
