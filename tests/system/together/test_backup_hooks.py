@@ -178,6 +178,8 @@ async def test_a_job_that_ends_early_is_reported_once(
         )
 
     monkeypatch.setattr(Deliveries, "put", put)
+    # The untouched target would rest, because these nodes have no mail server.
+    await three_nodes.store.write("notifications.cfg", "sendmail: mail-to-root\n\tmailto a@example.com\n")
     await three_nodes.create(100)
     began = three_nodes.root / "began"
     phases = "job-start|job-abort" if "slow" in end else "job-start"
