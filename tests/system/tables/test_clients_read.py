@@ -64,7 +64,7 @@ BEGINNINGS = {
 MISSING = {
     "qemu": "999", "resources": "vm:999", "users": "nobody@pve", "tfa": "nobody@pve", "tokens": "abcdef",
     "replication": "999-0", "replicas": "999-0", "history": "999999", "copies": "999", "lxc": "999",
-    "content": "shared:backup/vzdump-qemu-999-2020_01_01-00_00_00.vma",
+    "content": "shared:backup/vzdump-qemu-999-2020_01_01-00_00_00.vma", "guests": "999",
     "tasks": "UPID:n1:00000001:00000001:00000001:qmstart:999:root@pam:",
 }  # fmt: skip
 """The names of missing objects, by their folder in the path. The default is ``nothing``."""
@@ -114,7 +114,7 @@ async def furnish(cluster: ThreeNodes) -> Examples:
         "history": [str((await cluster.store.history("user.cfg"))[0].number)],
     }  # fmt: skip
     await cluster.store.write("priv/acme/default", Account("https://ca.invalid", "url", "key").text())
-    examples["account"] = ["default"]
+    examples["account"], examples["guests"] = ["default"], ["100", "101"]
     examples["tasks"] = [task.upid for task in await cluster.tasks("n1", "vzdump")]
     for kind in (*KINDS, *SINGLE):
         folder, name = client.filled(kind.path).removesuffix("/config").split("/")[-2:]
