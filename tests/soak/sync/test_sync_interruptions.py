@@ -91,6 +91,11 @@ async def test_a_minute_alone_sends_one_notification(world: World, monkeypatch: 
             sent.put_nowait(notification)
 
     monkeypatch.setattr(Deliveries, "put", put)
+    await world.cluster.store.write(  # a matcher that reports the node's loss would leave this event out
+        "notifications.cfg",
+        "sendmail: ops\n\tmailto a@example.com\n\n"
+        "matcher: sync\n\tmatch-field exact:type=replica-not-in-sync\n\ttarget ops\n",
+    )
     monkeypatch.setattr(graph, "ORDERLY_S", 10 * DEADLINE_S)  # nobody waits for a dead node's answers
     monkeypatch.setattr(graph, "SILENCE_S", 10 * DEADLINE_S)
     await world.start()
