@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
-import ssl
 from collections.abc import Collection
 
 from cryptography import x509
@@ -13,6 +12,7 @@ from cryptography.exceptions import InvalidSignature
 
 from kvorum.cluster.join.reachability import PORT
 from kvorum.cluster.keys.node_files import local_addresses
+from kvorum.core import outgoing_tls
 from kvorum.core.errors import Conflict
 from kvorum.corosync import Configuration
 from kvorum.moving.archive import Archive
@@ -80,8 +80,7 @@ def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> b
 
 async def _answer_at(node: str, address: str) -> x509.Certificate | bool:
     """Returns the certificate of the node at an address, or else whether any machine is there."""
-    context, is_there = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), False
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # nothing is sent
+    context, is_there = outgoing_tls.context(verify=False), False  # nothing is sent
     try:
         async with asyncio.timeout(PROBE_S):
             _, writer = await asyncio.open_connection(address, PORT)

@@ -20,7 +20,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.vm_config import VmConfig, options
 from kvorum.operations.parameters import emptied, settings_of
 from kvorum.operations.vm.methods import configuration, disks, reading
-from kvorum.operations.vm.methods.configuration import ConfigParameters
+from kvorum.operations.vm.methods.configuration import CONFIG_OWN, ConfigParameters
 from kvorum.operations.volumes.creation import with_generated_values
 from kvorum.operations.volumes.preconditions import check_drives
 from kvorum.replication.jobs.requirements import Requirements
@@ -54,9 +54,6 @@ def parameters_with(**settings: object) -> ConfigParameters:
     return ConfigParameters(node="n1", vmid=100, **settings)
 
 
-NON_SETTINGS = frozenset({"node", "vmid", "delete", "revert", "digest", "skiplock", "force"})
-
-
 @pytest.mark.parametrize(
     ("key", "typed", "stored"),
     [
@@ -69,7 +66,7 @@ NON_SETTINGS = frozenset({"node", "vmid", "delete", "revert", "digest", "skiploc
     ],
 )  # fmt: skip
 def test_a_request_is_stored_in_its_canonical_spelling(key: str, typed: object, stored: str) -> None:
-    assert settings_of(parameters_with(**{key: typed}), NON_SETTINGS) == {key: stored}
+    assert settings_of(parameters_with(**{key: typed}), CONFIG_OWN) == {key: stored}
 
 
 @pytest.mark.parametrize("key", sorted(set(options.SCHEMA.names()) - {"cdrom"}))
@@ -78,17 +75,17 @@ def test_a_setting_without_a_value_goes_and_a_drive_refers_to_delete(key: str, v
     request = parameters_with(**{key.replace("-", "_"): value})
     if key == "description" and value:
         return
-    assert settings_of(request, NON_SETTINGS) == {}
+    assert settings_of(request, CONFIG_OWN) == {}
     if is_disk_key(key):
         with pytest.raises(ParameterError, match=f"delete={key}"):
-            emptied(request, NON_SETTINGS)
+            emptied(request, CONFIG_OWN)
     else:
-        assert emptied(request, NON_SETTINGS) == {key}
+        assert emptied(request, CONFIG_OWN) == {key}
 
 
 def test_ssh_keys_that_are_not_encoded_are_a_mistake_of_the_caller() -> None:
     with pytest.raises(ParameterError, match="write %0A instead"):
-        settings_of(parameters_with(sshkeys="ssh-ed25519 AAAA a\nssh-ed25519 AAAA b"), NON_SETTINGS)
+        settings_of(parameters_with(sshkeys="ssh-ed25519 AAAA a\nssh-ed25519 AAAA b"), CONFIG_OWN)
 
 
 @pytest.mark.parametrize(
