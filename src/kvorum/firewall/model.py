@@ -253,6 +253,8 @@ class ClusterOptions:
     policy_in: Action = Action.DROP
     policy_out: Action = Action.ACCEPT
     policy_forward: Action = Action.ACCEPT
+    filter_nodes: bool = True
+    """The ``enable`` of each node whose own file does not set it."""
     ebtables: bool = True
     log_ratelimit: RateLimit = RateLimit()
 
@@ -317,6 +319,7 @@ class HostFirewall:
     options: HostOptions = HostOptions()
     rules: tuple[AnyRule, ...] = ()
     problems: tuple[Problem, ...] = ()
+    sets_enable: bool = False
 
 
 @dataclass(frozen=True, slots=True)

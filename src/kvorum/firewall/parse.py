@@ -39,7 +39,9 @@ def parse_cluster(text: str) -> ClusterFirewall:
 def parse_host(text: str) -> HostFirewall:
     """Parses a node's host.fw."""
     reader = _Reader(document_of(text, Level.HOST))
-    return HostFirewall(HostOptions(**reader.options), reader.rules(), in_order(reader.problems))
+    return HostFirewall(
+        HostOptions(**reader.options), reader.rules(), in_order(reader.problems), "enable" in reader.options
+    )
 
 
 @Remembered

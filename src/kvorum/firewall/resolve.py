@@ -49,6 +49,8 @@ def resolve_cluster(file: ClusterFirewall, local_network: Span | None = None) ->
 
 def resolve_host(file: HostFirewall, cluster: ClusterFirewall) -> HostFirewall:
     """Resolves a node's file. ``cluster`` must be resolved."""
+    if not (file.sets_enable or cluster.options.filter_nodes):
+        file = replace(file, options=replace(file.options, enable=False))
     names = Names(cluster)
     rules = names.rules(file.rules)
     return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))

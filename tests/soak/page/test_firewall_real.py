@@ -103,7 +103,8 @@ def test_one_switch_filters_a_guest_and_nothing_else(root: Page, cluster: Served
     finish(root, "Turn on")
     for node in cluster.nodes.nodes:
         assert not cluster.run(cluster.nodes.call("GET", f"/nodes/{node}/firewall/options"))["enable"]
-        cluster.run(cluster.nodes.call("PUT", f"/nodes/{node}/firewall/options", {"delete": "enable"}))
+    assert "filter_nodes: 0" in lines(cluster, "cluster")
+    cluster.run(cluster.nodes.call("PUT", f"{CLUSTER}/options", {"delete": "filter_nodes"}))
     cluster.run(cluster.nodes.call("PUT", f"{CLUSTER}/options", {"enable": 1, "kvorum-only-guest": 101}))
     assert cluster.run(cluster.nodes.call("GET", "/nodes/n1/firewall/options"))["enable"], "it was on already"
     says(status, "Not filtered The rules are not loaded on n2")

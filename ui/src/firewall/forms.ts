@@ -137,7 +137,7 @@ export function ruleParameters(shown: Values, rule: Rule | undefined, count: num
 
 const POLICIES = { policy_in: "DROP", policy_out: "ACCEPT" };
 const DEFAULTS: Record<Level, Values> = {
-  cluster: { ...POLICIES, policy_forward: "ACCEPT" },
+  cluster: { ...POLICIES, policy_forward: "ACCEPT", filter_nodes: "1" },
   host: { ndp: "1", nosmurfs: "1" },
   guest: { ...POLICIES, ndp: "1", macfilter: "1" },
 };
@@ -170,6 +170,7 @@ export function optionsFields(level: Level, f: FirewallText): Fields {
   if (level === "cluster")
     return [
       ...policies,
+      check("filter_nodes"),
       { ...policy("policy_forward"), options: actionOptions(f).slice(0, 2), isRare: true },
       {
         name: "log_ratelimit",

@@ -153,6 +153,7 @@ export const deFirewall: FirewallText = {
   options: {
     policy_in: "Eingehend ohne Regel",
     policy_out: "Ausgehend ohne Regel",
+    filter_nodes: "Knoten standardmäßig filtern",
     policy_forward: "Geroutet ohne Regel",
     log_level_in: "Eingehende Pakete protokollieren, die keine Regel erlaubt",
     log_level_out: "Ausgehende Pakete protokollieren, die keine Regel erlaubt",

@@ -140,6 +140,7 @@ export const enFirewall = {
   options: {
     policy_in: "Incoming without a rule",
     policy_out: "Outgoing without a rule",
+    filter_nodes: "Filter nodes by default",
     policy_forward: "Routed without a rule",
     log_level_in: "Log incoming packets that no rule allows",
     log_level_out: "Log outgoing packets that no rule allows",

@@ -8,9 +8,11 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.features import FILTER_NODES
 from kvorum.core.plain_text import stripped
 from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored
 from kvorum.firewall.changes import refuse_enabling_errors
+from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.methods.places import CLUSTER, GUESTS, HOST, Call, WithDigest, at
 from kvorum.firewall.model import GuestFirewall, LogLevel
@@ -19,7 +21,7 @@ from kvorum.interface import Boolean, Fields, NoParameters, TextList, Vmid
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, need_feature
 
 _Policy = Literal["ACCEPT", "REJECT", "DROP"]
 
@@ -50,6 +52,9 @@ class ClusterChanges(_Policies):
     policy_forward: Literal["ACCEPT", "DROP"] | None = Field(
         None, description="For routed packets without a rule; default ACCEPT."
     )
+    filter_nodes: Boolean | None = Field(
+        None, description="Filter each node that has no 'enable' of its own, such as a new one; default 1."
+    )
     log_ratelimit: str | None = Field(
         None, max_length=100, description="The limit for logs; default enable=1,rate=1/second,burst=5."
     )
@@ -60,13 +65,15 @@ class ClusterRequest(ClusterChanges):
     only_guest: Vmid | None = Field(
         None,
         alias="kvorum-only-guest",
-        description="If 'enable' switches the firewall on, let it filter only this guest: set 'enable' to 0 "
-        "for each node, and refuse if another guest has it set.",
+        description="If 'enable' switches the firewall on, let it filter only this guest: switch "
+        "'filter_nodes' and each node off, and refuse if another guest is switched on.",
     )
 
 
 class HostChanges(_Logging):
-    enable: Boolean | None = Field(None, description="Filter the node's own traffic; default 1.")
+    enable: Boolean | None = Field(
+        None, description="Filter the node's own traffic; default: the cluster's 'filter_nodes'."
+    )
     log_level_forward: LogLevel | None = Field(
         None, description="Log the packets that 'policy_forward' stops."
     )
@@ -144,8 +151,10 @@ def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
 @at([CLUSTER], "PUT", "/options")
 async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
     """Set the firewall's options of the cluster."""
+    if p.filter_nodes is False:
+        await need_feature(call.ctx.store, FILTER_NODES)
     if not p.enable:
-        await _set(call, p)
+        await _set(call, p, lambda edit: _refuse_nodes_errors(edit, call))
         return
     check_peers(call.ctx.store, "The firewall")
 
@@ -153,15 +162,22 @@ async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
         if p.only_guest is not None:
             one_guest.spare_others(edit, call.target, p.only_guest)
         refuse_enabling_errors(edit, call.target)
+        _refuse_nodes_errors(edit, call)
         edit.update(stored.CONSENT_FILE, stored.GIVEN)
 
     await _set(call, p, arm)
 
 
+def _refuse_nodes_errors(edit: Edit, call: Call) -> None:
+    """Raise ``Conflict`` if ``filter_nodes`` switches a node on whose rules have an error."""
+    for host in (each for each in call.target.dependents if each.level is Level.HOST):
+        refuse_enabling_errors(edit, host)
+
+
 @at([HOST], "GET", "/options")
 def get_host_options(call: Call, p: NoParameters) -> HostRow:
     """Get the firewall's options of a node."""
-    return _row(call)
+    return {**_row(call), "enable": call.target.resolved(call.read).options.enable}
 
 
 @at([HOST], "PUT", "/options")

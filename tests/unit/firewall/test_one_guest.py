@@ -1,0 +1,44 @@
+"""Tests that a firewall for one guest filters no node, also none that joins later."""
+
+from __future__ import annotations
+
+import pytest
+from memory_store import MemoryStore
+
+from kvorum.firewall import one_guest, stored
+from kvorum.firewall.last_good import Chooser, Texts
+from kvorum.store import Edit, Member, Membership
+
+ON, OWN_FILE = "[OPTIONS]\nenable: 1\n", "nodes/n1/host.fw"
+
+
+async def switched_on(store: MemoryStore, host: str = "") -> Edit:
+    await store.write(OWN_FILE, host)
+    edit = Edit(store)
+    edit.write(stored.CLUSTER.path, ON)
+    one_guest.spare_others(edit, stored.CLUSTER.with_dependents(store), 100)
+    return edit
+
+
+def filters(cluster: str, host: str) -> bool:
+    return Chooser().choose(Texts(cluster, host), None, None).host.options.enable
+
+
+@pytest.mark.parametrize("host", ["", ON, "[RULES]\nIN DROP\n"])
+async def test_no_node_is_filtered_until_its_own_switch_is_turned_on(host: str) -> None:
+    edit = await switched_on(MemoryStore("n1"), host)
+    cluster = edit.text(stored.CLUSTER.path)
+    assert not filters(cluster, edit.text(OWN_FILE))
+    assert not filters(cluster, ""), "a node that joins has no file"
+    assert filters(cluster, ON) and filters(ON, "")
+    assert (edit.text(OWN_FILE) == host) == (host != ON)
+
+
+async def test_beside_an_older_node_each_node_gets_its_own_switch_too() -> None:
+    members = tuple(Member(f"n{id}", id, f"192.0.2.{id}", True, 1) for id in (1, 2))
+    edit = await switched_on(MemoryStore("n1", Membership("home", members, True, 1)))
+    assert not filters(ON, edit.text(OWN_FILE))
+
+
+def test_an_unreadable_default_filters() -> None:
+    assert filters(f"{ON}filter_nodes: maybe\n", "")
