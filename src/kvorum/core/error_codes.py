@@ -12,6 +12,9 @@ from collections.abc import Iterable
 from enum import Enum, unique
 from typing import Self, TypedDict
 
+_REASON = ("reason", "why", "subject")
+"""A reason in English, its code, and the setting or storage that it is about."""
+
 
 class Cause(TypedDict):
     """The code of an error, and the names and numbers that belong to it."""
@@ -207,12 +210,16 @@ class ErrorCode(Enum):
     METRIC_SERVER_UNTESTED = "Warning: UDP can't show that the figures reach the server.", "host"
     METRIC_SERVER_REFUSED = "The metric server failed its test, and was not saved.", "server", "reason"
     HA_NEEDS_THIRD_VOTE = ("Warning: the failure of one node leaves the others without quorum.",)
-    HA_IMMOVABLE = "Warning: the guest can't migrate while it runs.", "vmid", "reason"
+    HA_IMMOVABLE = "Warning: the guest can't migrate while it runs.", "vmid", *_REASON
     HA_STAYS_ON_NODE = "Warning: the maintenance leaves the guest on its node.", "vmid", "node", "reason"
-    HA_STAYS_OFF = "Warning: if its node fails, the guest can't start.", "vmid", "node", "reason"
-    HA_NO_ROOM = "Warning: if its node fails, the guest may not fit elsewhere.", "vmid", "node", "reason"
+    HA_STAYS_OFF = "Warning: if its node fails, the guest can't start.", "vmid", "node", *_REASON
+    HA_NO_ROOM = "Warning: if its node fails, the guest may not fit elsewhere.", "vmid", "node", *_REASON
     HA_STALE_REPLICA = "Warning: no job keeps the guest's replica fresh.", "vmid", "node", "reason"
-    HA_LEAVES_BEHIND = "Warning: a failover loses a part of the configuration.", "vmid", "node", "reason"
+    HA_LEAVES_BEHIND = "Warning: a failover loses a part of the configuration.", "vmid", "node", *_REASON
+    HA_NODE_UNFIT = "Warning: HA can't start the guest on one of the nodes.", "vmid", "node", *_REASON
+    HA_NODE_UNCERTAIN = "Warning: a node may lack what a setting needs.", "vmid", "node", "subject"
+    HA_NO_WATCHDOG = "Warning: HA can't use a node, because its watchdog does not work.", "node"
+    STORAGE_HAS_GUESTS = "Warning: guests have volumes on the storage that is removed.", "storage"
     HA_NO_MAJORITY = "Warning: if the node fails, the others have no majority.", "node", "reason"
     HA_STARTS_WHEN_ARMED = "Warning: HA is disarmed, and starts the guest only when it is armed.", "vmid"
     NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"

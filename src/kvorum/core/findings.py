@@ -33,6 +33,11 @@ class Finding:
         return Finding(code, f"{key}: {self.message}", self.remedy, key, value)
 
     @property
+    def subject(self) -> str:
+        """The setting and its value, as far as known, such as ``net0 (vmbr1)``."""
+        return f"{self.key} ({self.value})" if self.key and self.value else self.key or self.value
+
+    @property
     def sentence(self) -> str:
         """The message and the remedy as a sentence that can stand among others."""
         text = str(self).removesuffix(".")

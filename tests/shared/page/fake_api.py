@@ -50,7 +50,7 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
     if request.path.startswith("/api2/"):
         if request.method == "GET":
             world.get_paths.append(request.path.removeprefix("/api2/json"))
-        else:
+        elif "/ha/preview-" not in request.path:  # a preview changes nothing
             form = {key: str(value) for key, value in (await request.post()).items()}
             form.pop("digest", None)  # fake_vms.py checks it
             form.pop("kvorum-revert-failed", None)
@@ -226,6 +226,7 @@ def application(world: World) -> web.Application:
     fake_selftest.add_routes(app, api)
     fake_rolling.add_routes(app, api)
     fake_verdicts.add_routes(app, api)
+    app.router.add_post(f"{cluster}/ha/preview-{{kind}}", fake_ha.preview)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)
     app.router.add_get(f"{api}/storage/{{storage}}", fake_storage.entry)
     app.router.add_put(f"{api}/storage/{{storage}}", fake_storage.change)

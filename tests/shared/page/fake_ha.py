@@ -71,6 +71,10 @@ async def outlook(request: web.Request) -> web.Response:
     return data(rows)
 
 
+async def preview(request: web.Request) -> web.Response:
+    return data({"warnings": [], "warning_causes": {}})
+
+
 async def rules(request: web.Request) -> web.Response:
     return data(request.app[WORLD].ha.rules)
 

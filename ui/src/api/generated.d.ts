@@ -549,6 +549,7 @@ export interface Answers {
       policy_out?: string;
       enable: 0 | 1;
       policy_forward?: string;
+      filter_nodes?: 0 | 1;
       log_ratelimit?: string;
       ebtables?: 0 | 1;
       "kvorum-trouble"?: string;
@@ -1452,6 +1453,30 @@ export interface Answers {
       resets: Array<{ node: string; guests: Array<number> }>;
       shutdown_resets: 0 | 1;
     }>;
+  };
+  "POST /kvorum/cluster/ha/preview-guest": {
+    data: {
+      warnings: Array<string>;
+      warning_causes: {
+        [key: string]: { code: string; values: { [key: string]: string | number } };
+      };
+    };
+  };
+  "POST /kvorum/cluster/ha/preview-resource": {
+    data: {
+      warnings: Array<string>;
+      warning_causes: {
+        [key: string]: { code: string; values: { [key: string]: string | number } };
+      };
+    };
+  };
+  "POST /kvorum/cluster/ha/preview-storage": {
+    data: {
+      warnings: Array<string>;
+      warning_causes: {
+        [key: string]: { code: string; values: { [key: string]: string | number } };
+      };
+    };
   };
   "GET /kvorum/cluster/ha/resources": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/ha/resources/{}": { data: Array<{ name: string; subdir: string }> };

@@ -5,7 +5,7 @@ import type { Having, Item, Row } from "./answers";
 import { call, joinErrors, type Parameters } from "./client";
 import { callAndRefresh, outdate, POLL_MS, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
-import { needsUser, readWarnings, type Warning } from "./warnings";
+import { isNews, readWarnings, type Warning } from "./warnings";
 
 /** A row of GET /cluster/ha/status/current. */
 export type HaRow = Having<Row<"/cluster/ha/status/current">, "type" | "status">;
@@ -138,7 +138,7 @@ export async function addResource(sid: string, settings: Parameters): Promise<Wa
     sid,
     ...settings,
   });
-  return (await readWarnings(answer ?? {})).filter(needsUser);
+  return (await readWarnings(answer ?? {})).filter(isNews);
 }
 
 export const changeResource = (sid: string, settings: Parameters) =>

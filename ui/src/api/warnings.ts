@@ -27,6 +27,17 @@ export async function readWarnings({ warnings = [], warning_causes: causes }: Wa
   });
 }
 
+/** Returns each text once. Texts that differ only in their guest become one, with all ids. */
+export function mergedTexts(found: readonly Warning[]): string[] {
+  const guest = /(?<=VM )\d+/;
+  const ids = new Map<string, Set<string | undefined>>();
+  for (const { text } of found) {
+    const key = text.replace(guest, "0");
+    ids.set(key, new Set(ids.get(key)).add(guest.exec(text)?.[0]));
+  }
+  return [...ids].map(([key, all]) => key.replace(guest, [...all].join(", ")));
+}
+
 /** A warning that the page shows. `since` is in ms. `setting` is the path of the PUT that has caused it. */
 export type ShownWarning = Warning & { since: number; setting: string | undefined };
 
@@ -44,6 +55,18 @@ const QUIET = new Set<string | undefined>([
   "third-vote-removed",
 ]);
 export const needsUser = ({ cause }: Warning): boolean => !QUIET.has(cause?.code);
+
+/** The warnings with which the user has confirmed the last change in this view. */
+let agreed: readonly Warning[] = [];
+export function agreeTo(shown: readonly Warning[]): void {
+  agreed = shown;
+}
+/** The reason does not count, because a new disk gets its name only by the change. */
+const topicOf = ({ text, cause }: Warning): string =>
+  cause ? [cause.code, cause.values.vmid, cause.values.node, cause.values.storage].join() : text;
+export const isNews = (warning: Warning): boolean =>
+  needsUser(warning) && !agreed.some((known) => topicOf(known) === topicOf(warning));
+
 /** A dialog may open another view when it closes. Its warnings belong to that view. */
 const UNREAD_MS = 1000;
 
@@ -63,7 +86,7 @@ function subscribe(listener: () => void): () => void {
 }
 
 export function addWarnings(found: readonly Warning[], setting?: string): void {
-  const added = found.filter(needsUser);
+  const added = found.filter(isNews);
   const all = [...warnings, ...added.map((warning) => ({ ...warning, since: Date.now(), setting }))];
   if (added.length > 0) setWarnings([...new Map(all.map((warning) => [warning.text, warning])).values()]);
 }
@@ -77,8 +100,10 @@ export const dismissWarnings = (): void => setWarnings([]);
 const isKey = ({ cause }: Warning): boolean => cause?.code === "key-to-save";
 
 /** Ends the warnings of the view that the user leaves. The list of problems has those that last, but no key. */
-export const leaveWarnings = (): void =>
+export function leaveWarnings(): void {
+  agreeTo([]);
   removeWarnings(warnings.filter((warning) => warning.since + UNREAD_MS < Date.now() && !isKey(warning)));
+}
 
 /** Ends the warnings about a guest's HA, because the user has agreed to the loss before the change. */
 export const acceptGaps = (vmid: number): void =>

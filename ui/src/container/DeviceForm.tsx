@@ -3,12 +3,14 @@
 import { useState } from "react";
 import { useContainerDevices } from "../api/containers";
 import { setOptions, type PendingRow, type Settings } from "../api/guest";
+import { previewSettings } from "../api/previews";
 import { Edited } from "../guest/Edited";
 import { isOn } from "../guest/mounts";
 import { freeKey, printProperties, readProperties } from "../guest/properties";
 import { usedKeysOf, type Values } from "../hardware/model";
 import { useContainerText } from "../i18n/containers";
 import { useText } from "../i18n/text";
+import type { Ask } from "../shell/form";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { changed, withDelete } from "../shell/values";
 import type { Guest } from "../tree/model";
@@ -43,8 +45,9 @@ function Frame({ guest, config, form, editedKey, initial, fields, names, toSetti
   const t = useText();
   const name = formName(form, t, useContainerText());
   const title = editedKey === undefined ? t.hardware.addOf(name) : t.hardware.editOf(name);
-  const save = async (values: Values) => {
+  const save = async (values: Values, ask: Ask) => {
     const settings = toSettings(values);
+    ask(await previewSettings(guest, settings));
     if (Object.keys(settings).length > 0) await setOptions(guest, { ...settings, digest: config.digest });
   };
   return (

@@ -14,6 +14,8 @@ import {
   useHaRules,
   useHaStatus,
 } from "../api/ha";
+import { previewResource } from "../api/previews";
+import type { Warning } from "../api/warnings";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
@@ -130,7 +132,7 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
   };
   const withDigest = useDigest(managed && resourcePath(managed.sid));
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
       const parameters = {
         state: request === managed?.request ? undefined : request,
         max_restart: maxRestart === String(managed?.maxRestart) ? undefined : maxRestart,
@@ -145,7 +147,10 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
         }
         onClose();
       } else {
-        const added = await addResource(sid, parameters);
+        const matters = ({ cause }: Warning) =>
+          !(cause?.code.startsWith("ha-node-") && excluded.includes(String(cause.values.node)));
+        ask((await previewResource(sid, request === "started")).filter(matters));
+        const added = (await addResource(sid, parameters)).filter(matters);
         const messages = [...added.map(({ text }) => text), ...(await addGroup())];
         if (messages.length === 0) onClose();
         setWarnings(messages);

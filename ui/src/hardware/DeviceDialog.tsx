@@ -2,6 +2,7 @@
 
 import { useState, type ReactNode } from "react";
 import { growDisk, setDevices, setOptions, type PendingRow, type Settings } from "../api/guest";
+import { previewSettings } from "../api/previews";
 import { Edited } from "../guest/Edited";
 import { freeKey } from "../guest/properties";
 import { useText } from "../i18n/text";
@@ -93,8 +94,9 @@ function SettingsDialog({
   const { follow } = useTaskFocus();
   const { errors, attempt, ...state } = useAttempt(...fields);
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
       const changes = { ...getChanges(), digest: config.digest };
+      ask(await previewSettings(guest, changes));
       if (asTask) {
         const upid = await setDevices(guest, changes);
         if (upid) follow(upid);
@@ -383,7 +385,8 @@ export function RemoveDialog({ guest, config, onClose, device }: GuestProps & { 
           ]
         : [t.hardware.removeOf(device.key), t.hardware.removeText, t.hardware.remove];
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
+      ask(await previewSettings(guest, { delete: device.key }));
       const upid = await setDevices(guest, { delete: device.key, digest: config.digest });
       if (destroys && upid) follow(upid);
       onClose();

@@ -4,6 +4,7 @@ import { useState } from "react";
 import { setOptions, type PendingRow } from "../api/guest";
 import { useMappings, usePciDevices } from "../api/mappings";
 import { useSession } from "../api/session";
+import { previewSettings } from "../api/previews";
 import { ReadFailure } from "../errors/Failure";
 import { freeKey, printProperties, readProperties } from "../guest/properties";
 import { useDeviceText } from "../i18n/devices";
@@ -63,10 +64,12 @@ export function HostDeviceDialog({ guest, rows, kind, editedKey, onClose }: Prop
     />
   );
   const { errors, attempt, ...state } = useAttempt(key);
-  const save = () =>
-    setOptions(guest, {
-      [key]: printProperties(values, defaultKey),
-      digest: settings.digest,
+  const submit = () =>
+    attempt(async (ask) => {
+      const changes = { [key]: printProperties(values, defaultKey), digest: settings.digest };
+      ask(await previewSettings(guest, changes));
+      await setOptions(guest, changes);
+      onClose();
     });
   const name = t.hardware.others[kind];
   const error = mappings.error ?? devices.error;
@@ -76,7 +79,7 @@ export function HostDeviceDialog({ guest, rows, kind, editedKey, onClose }: Prop
       attempt={state}
       submit={editedKey ? t.ha.save : t.hardware.add}
       ready={source !== ""}
-      onSubmit={() => void attempt(() => save().then(onClose))}
+      onSubmit={() => void submit()}
       onClose={onClose}
     >
       <p>{d.consequences[kind]}</p>

@@ -5,6 +5,7 @@
 
 import { useState } from "react";
 import { setDevices, type PendingRow, type Settings } from "../api/guest";
+import { previewSettings } from "../api/previews";
 import { freeKey } from "../guest/properties";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -62,7 +63,8 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   };
   const ready = kind === "rng" || (isKnown && storage !== "" && (kind !== "import" || source !== ""));
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
+      ask(await previewSettings(guest, settingsByKind[kind]()));
       const upid = await setDevices(guest, { ...settingsByKind[kind](), digest: settings.digest });
       if (upid) follow(upid);
       onClose();

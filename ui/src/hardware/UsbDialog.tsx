@@ -4,6 +4,7 @@ import { useState } from "react";
 import { setOptions, useUsbDevices, type PendingRow } from "../api/guest";
 import { useMappings } from "../api/mappings";
 import { useSession } from "../api/session";
+import { previewSettings } from "../api/previews";
 import { ReadFailure } from "../errors/Failure";
 import { freeKey } from "../guest/properties";
 import { useDeviceText } from "../i18n/devices";
@@ -50,9 +51,10 @@ export function UsbDialog({ guest, rows, onClose }: Props) {
   const key = freeKey("usb", usedKeysOf(rows));
   const { errors, attempt, ...state } = useAttempt(key);
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
       const value = device ? `host=${byPort ? device.port : device.id}` : mapping;
       if (value === undefined) return;
+      ask(await previewSettings(guest, { [key]: value }));
       await setOptions(guest, { [key]: value, digest: nextSettingsOf(rows).digest });
       onClose();
     });

@@ -186,6 +186,11 @@ export const deErrors: ErrorText = {
     "ha-immovable":
       "VM {vmid} lässt sich im Betrieb nicht migrieren und bleibt bei einer Wartung auf ihrem Knoten. Grund: {reason}",
     "ha-stays-on-node": "VM {vmid} bleibt auf {node}. Grund: {reason}",
+    "ha-node-unfit": "HA kann VM {vmid} nicht auf {node} starten. Grund: {reason}",
+    "ha-node-uncertain": "Prüfen Sie, ob die anderen Knoten haben, was VM {vmid} für {subject} braucht.",
+    "ha-no-watchdog": "HA kann {node} nicht nutzen, weil dessen Watchdog nicht funktioniert.",
+    "storage-has-guests":
+      "Gäste haben Festplatten oder CDs auf {storage} und können sie ohne diesen Storage nicht nutzen.",
     "ha-stays-off": "Fällt {node} aus, kann VM {vmid} auf keinem anderen Knoten starten. Grund: {reason}",
     "ha-no-room":
       "Fällt {node} aus, findet VM {vmid} womöglich auf keinem anderen Knoten Platz. Grund: {reason}",
@@ -230,5 +235,27 @@ export const deErrors: ErrorText = {
     "ha-no-majority":
       "Fällt {node} aus, startet HA keine VMs, weil die übrigen Knoten keine Mehrheit haben. Grund: {reason}",
     "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",
+  },
+  reasons: {
+    alone: "Kein anderer Knoten mit HA ist online.",
+    rules: "Die HA-Regeln erlauben keinen anderen Knoten.",
+    apart: "Eine Regel trennt sie von den Gästen dort.",
+    memory: "Kein anderer Knoten hat genug freien Arbeitsspeicher.",
+    replica: "Erst nach einer Replikation hat ein anderer Knoten alle ihre Festplatten.",
+    "too-old": "Mit dem Replikat ginge mehr verloren, als HA erlaubt.",
+    "not-replicated": "Die Replikation lässt {subject} aus.",
+    storage: "Storage {subject} ist auf dem Zielknoten nicht verfügbar.",
+    "foreign-volume": "{subject} gehört einem anderen Gast.",
+    unused: "Die ausgehängte Festplatte {subject} wird nicht repliziert.",
+    pending: "Die vorgemerkte Festplatte {subject} wird nicht repliziert.",
+    snapshot: "Dem Replikat fehlt der Snapshot {subject}.",
+    cd: "Dem Zielknoten fehlt die CD in {subject}.",
+    snippet: "Dem Zielknoten fehlt die Datei für {subject}.",
+    bridge: "Dem Zielknoten fehlt die Bridge für {subject}.",
+    device: "{subject} ist ein Gerät ihres Knotens.",
+    mapping: "Der Zielknoten kann die Zuordnung für {subject} nicht nutzen.",
+    path: "{subject} ist ein Pfad auf ihrem Knoten.",
+    accelerator: "Der Zielknoten hat kein KVM.",
+    processor: "Der Prozessor des Zielknotens passt nicht zu ihrem CPU-Typ.",
   },
 };

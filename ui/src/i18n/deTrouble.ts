@@ -18,6 +18,8 @@ export const deTrouble: Shape<typeof enTrouble> = {
     silent: "Der Server antwortet nicht.",
     silentNode: (node) => `Knoten ${node} antwortet nicht.`,
     details: "Details",
+    objections: "Noch ist nichts geändert. Bitte beachten Sie:",
+    anyway: "Trotzdem fortfahren",
     warnings: "Ihre Änderung wurde ausgeführt. Bitte beachten Sie:",
     expired: "Ihre Sitzung ist abgelaufen. Melden Sie sich neu an.",
     unanswered: (what) => `${what}: keine Antwort`,

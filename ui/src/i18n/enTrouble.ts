@@ -18,6 +18,8 @@ export const enTrouble = {
     silent: "The server does not answer.",
     silentNode: (node: string) => `Node ${node} does not answer.`,
     details: "Details",
+    objections: "Nothing is changed yet. Please note:",
+    anyway: "Continue anyway",
     warnings: "Your change was made. Please note:",
     expired: "Your session has expired. Log in again.",
     unanswered: (what: string) => `${what}: no answer`,

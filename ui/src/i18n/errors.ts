@@ -16,6 +16,9 @@ export const isKnown = (code: string): code is ErrorCode => Object.hasOwn(enErro
 
 /** Returns the page's sentences for an error. Returns undefined if the code is unknown or lacks a value. */
 export function sentenceFor({ code, values }: Cause, language: Language): string | undefined {
-  const text = isKnown(code) ? fill(ERROR_TEXTS[language].sentences[code], values) : undefined;
+  const { sentences, reasons } = ERROR_TEXTS[language];
+  const own = Object.entries(reasons).find(([why]) => why === values.why)?.[1];
+  const reason = own && fill(own, values);
+  const text = isKnown(code) ? fill(sentences[code], reason ? { ...values, reason } : values) : undefined;
   return text && forPage(text);
 }

@@ -6,6 +6,7 @@
 import { useState, type ReactNode } from "react";
 import { Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
+import { previewSettings } from "../api/previews";
 import { Edited } from "../guest/Edited";
 import { printProperties, readProperties } from "../guest/properties";
 import { splitTags } from "../guest/tagList";
@@ -126,12 +127,11 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const [value, setValue] = useState(before ?? "");
   const { errors, attempt, ...state } = useAttempt(name);
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
       const deletion = value === "" && name in settings ? { delete: name } : {};
-      await setOptions(guest, {
-        ...(value === "" ? deletion : { [name]: value }),
-        digest: settings.digest,
-      });
+      const changes = value === "" ? deletion : { [name]: value };
+      ask(await previewSettings(guest, changes));
+      await setOptions(guest, { ...changes, digest: settings.digest });
       onClose();
     });
   const error = errors[name];

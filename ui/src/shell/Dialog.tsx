@@ -1,13 +1,13 @@
 /** The frame of all dialogs: title, form, error message, and a button that submits the form. */
 
 import type { ReactNode } from "react";
-import { Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
+import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { DialogFailure, hasUnparsableField, type Attempt } from "./form";
 
 interface Props {
   title: string;
-  attempt: { failure: Attempt["failure"] | string; working: boolean };
+  attempt: { failure: Attempt["failure"] | string; working: boolean; objections?: readonly string[] };
   /** The label of the submit button. If it is omitted, the dialog has only a "Close" button. */
   submit?: string;
   /** The label of the button that closes the dialog, where "Cancel" would be ambiguous. */
@@ -39,6 +39,7 @@ export function Dialog({
   children,
 }: Props) {
   const t = useText();
+  const objections = submit === undefined ? [] : (attempt.objections ?? []);
   return (
     <Modal
       isOpen
@@ -59,6 +60,15 @@ export function Dialog({
           {children}
         </Form>
       </ModalBody>
+      {objections.length > 0 && (
+        <div className="kv-dialog-failure">
+          <Alert isInline variant="warning" role="alert" title={t.errors.objections}>
+            {objections.map((text) => (
+              <p key={text}>{text}</p>
+            ))}
+          </Alert>
+        </div>
+      )}
       <DialogFailure text={attempt.failure} onLeave={onClose} />
       <ModalFooter>
         {submit !== undefined && (
@@ -69,7 +79,7 @@ export function Dialog({
             isDisabled={!ready || attempt.working}
             isLoading={attempt.working}
           >
-            {submit}
+            {objections.length > 0 ? t.errors.anyway : submit}
           </Button>
         )}
         {more}

@@ -5,7 +5,7 @@ import { FormGroup, TextInput } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { Dialog } from "./Dialog";
 import { CheckField, SelectField, type Option } from "./fields";
-import { Field, Help, useAttempt } from "./form";
+import { Field, Help, useAttempt, type Ask } from "./form";
 import { itemsOf, type Values } from "./values";
 
 export interface FieldSpec {
@@ -41,7 +41,7 @@ interface Props {
   /** Returns the fields for the current values. */
   fields: (values: Values) => readonly (FieldSpec | false)[];
   /** Gets the values of the fields that are shown. The dialog closes after a success. */
-  save: (values: Values) => Promise<unknown>;
+  save: (values: Values, ask: Ask) => Promise<unknown>;
   onClose: () => void;
   /** Is told of each input, for a caller that loads data for it. */
   onEdit?: (name: string, value: string) => void;
@@ -88,7 +88,7 @@ export function FormDialog({ initial, fields, save, onClose, onEdit, children, .
       ready={specs.every(({ name, isRequired, mustBe }) =>
         mustBe === undefined ? !isRequired || shown[name] !== "" : shown[name]?.trim() === mustBe,
       )}
-      onSubmit={() => void attempt(() => save(shown).then(onClose))}
+      onSubmit={() => void attempt((ask) => save(shown, ask).then(onClose))}
       onClose={onClose}
     >
       {children}

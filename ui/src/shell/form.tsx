@@ -14,11 +14,16 @@ import {
   TextInput,
 } from "@patternfly/react-core";
 import { ApiError, withFields, type Explained } from "../api/client";
+import { agreeTo, mergedTexts, type Warning } from "../api/warnings";
 import { Failure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { read, type ValueKind } from "./reading";
 
 export { Failure };
+
+/** Ends an attempt if its change has warnings that the dialog does not show yet. The next attempt goes on. */
+export type Ask = (warnings: readonly Warning[]) => void;
+class Unconfirmed extends Error {}
 
 export interface Attempt {
   /** The error message, without the errors that are shown at their fields. */
@@ -26,7 +31,9 @@ export interface Attempt {
   /** The server's errors for single parameters. */
   errors: Readonly<Record<string, string>>;
   working: boolean;
-  attempt: (action: () => Promise<void>) => Promise<boolean>;
+  /** The warnings that wait for the user's decision. */
+  objections: readonly string[];
+  attempt: (action: (ask: Ask) => Promise<void>) => Promise<boolean>;
 }
 
 /**
@@ -37,14 +44,22 @@ export function useAttempt(...fields: string[]): Attempt {
   const [failure, setFailure] = useState<Explained>();
   const [errors, setErrors] = useState<Readonly<Record<string, string>>>({});
   const [working, setWorking] = useState(false);
-  const attempt = async (action: () => Promise<void>): Promise<boolean> => {
+  const [objections, setObjections] = useState<readonly string[]>([]);
+  const ask: Ask = (warnings) => {
+    const texts = mergedTexts(warnings);
+    setObjections(texts);
+    if (texts.some((text) => !objections.includes(text))) throw new Unconfirmed();
+    agreeTo(warnings);
+  };
+  const attempt = async (action: (ask: Ask) => Promise<void>): Promise<boolean> => {
     setWorking(true);
     setFailure(undefined);
     setErrors({});
     try {
-      await action();
+      await action(ask);
       return true;
     } catch (error) {
+      if (error instanceof Unconfirmed) return false;
       const serverErrors = error instanceof ApiError ? error.fields : {};
       const invalidFields = Object.keys(serverErrors).filter((name) => fields.includes(name));
       const otherErrors = Object.entries(serverErrors).filter(([name]) => !fields.includes(name));
@@ -58,7 +73,7 @@ export function useAttempt(...fields: string[]): Attempt {
       setWorking(false);
     }
   };
-  return { failure, errors, working, attempt };
+  return { failure, errors, working, objections, attempt };
 }
 
 /**

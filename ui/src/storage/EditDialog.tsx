@@ -4,6 +4,7 @@ import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import { changeStorage, entryPath, type StorageEntry, type StorageKind } from "../api/storages";
+import { previewStorage } from "../api/previews";
 import { printRules, readRules } from "../backup/jobForm";
 import { RetentionFields } from "../backup/RetentionFields";
 import { useText } from "../i18n/text";
@@ -43,7 +44,7 @@ export function EditDialog({ entry, kind, nodes, onClose }: Props) {
   const withDigest = useDigest(entryPath(entry.storage));
   const [newKey, setNewKey] = useState<string>();
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
       const everywhere = nodes.every((node) => chosen.includes(node));
       const nodesChanged = chosen !== oldNodes;
       const retention = printRules(rules) === printRules(oldRules) ? undefined : printRules(rules);
@@ -61,6 +62,8 @@ export function EditDialog({ entry, kind, nodes, onClose }: Props) {
         delete: emptied.filter(Boolean).join() || undefined,
         disable: enabled === !entry.disable ? undefined : Number(!enabled),
       };
+      if (request.disable || request.nodes)
+        ask(await previewStorage(entry.storage, { nodes: enabled ? request.nodes : undefined }));
       await withDigest(async (digest) => {
         const key = await changeStorage(entry.storage, { ...request, digest });
         if (key) setNewKey(key);

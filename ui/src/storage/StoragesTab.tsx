@@ -10,6 +10,7 @@ import {
   type StorageEntry,
   type StorageKind,
 } from "../api/storages";
+import { previewStorage } from "../api/previews";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
@@ -179,7 +180,8 @@ function RemoveDialog({ storage, isEncrypted, onClose }: RemoveProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
-    attempt(async () => {
+    attempt(async (ask) => {
+      ask(await previewStorage(storage, { remove: 1 }));
       await removeStorage(storage);
       onClose();
     });

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from kvorum.core.findings import Finding
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ON_EVERY_NODE, Code, Node, Offer, ReplicaDisk, Verdict, Way
@@ -143,6 +144,18 @@ class FitFacts:
         findings = (*verdict.obstacles, *verdict.warnings)
         harmless = ON_EVERY_NODE | {Code.ACCELERATOR, Code.CLONE}
         return next((found.sentence for found in findings if found.code not in harmless), "")
+
+    def quoted(self, vmid: int, file: File, text: str) -> Finding:
+        """Returns the obstacle or loss whose sentence is in ``text``, or an empty finding.
+
+        HA's rounds keep only the sentences.
+        """
+        for node in (each for each in self.cluster().targets if each != _owner(file)):
+            failover, live = self.failover(vmid, file, node), self._migration(vmid, file, node, Way.LIVE)
+            for found in (*failover.obstacles, *failover.lost, *live.obstacles):
+                if found.sentence in text:
+                    return found
+        return Finding()
 
     def _migration(self, vmid: int, file: File, node: str, way: Way) -> Verdict:
         cluster = self.cluster()

@@ -84,7 +84,9 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
         warnings += dict.fromkeys(each.sentence for each in found if each.code is Code.PATH)
     if pinned := fits.fit(vmid, file, fits.cluster()).pinned:
         text = f"HA can't migrate {sid} while it runs. {pinned}"
-        warnings.append(CodedWarning(text, ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=pinned)))
+        tie = fits.quoted(vmid, file, pinned)
+        cause = ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=pinned, why=str(tie.code), subject=tie.subject)
+        warnings.append(CodedWarning(text, cause))
     return Assessment([], warnings + _daemon_warnings(store))
 
 
@@ -114,7 +116,11 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 def _daemon_warnings(store: Store) -> list[str]:
     """Returns warnings about the nodes' watchdogs, and about HA daemons that don't run."""
     by_node, nodes = sorted(lrm_reports(store).items()), store.membership.nodes
-    messages = [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
+    messages: list[str] = [
+        CodedWarning(no_watchdog_message(node, report), ErrorCode.HA_NO_WATCHDOG.cause(node=node))
+        for node, report in by_node
+        if report.watchdog.problem
+    ]
     messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
     if not daemons_run(store):
         text = f"No HA daemon runs in the cluster, so HA does nothing yet. Run on every node: {ENABLE}"

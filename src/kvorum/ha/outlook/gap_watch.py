@@ -6,7 +6,7 @@ import contextlib
 import logging
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from kvorum.cluster.votes.current import configuration_of, present_shape
@@ -42,7 +42,7 @@ class GapWatch:
         """``warn`` writes a warning to the cluster's log."""
         self._store, self._gaps, self._warn = store, Gaps(store, prospects), warn
         self._prospects = prospects
-        self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: _managed(store))
+        self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: managed_guests(store))
         self._compared_at = self._looked_at = -LOOK_S
         self._previous: set[Gap] | None = None
         """This node's gaps at the last look, or ``None`` before the first."""
@@ -70,17 +70,6 @@ class GapWatch:
         if (before := self._find(named)) is None:
             return list
 
-        def may_see(gap: Gap) -> bool:
-            if not gap.vmid:
-                return context.allowed("/", "Sys.Audit")
-            return gap.vmid in managed and context.allowed(f"/vms/{gap.vmid}", "VM.Audit")
-
-        def sentence(gap: Gap) -> str:
-            """The reason may describe another guest, with which a rule keeps this one together."""
-            others = re.findall(r"\b(?:vm|ct):(\d+)", gap.message)
-            is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
-            return (replace(gap, message="The cause is another guest.") if is_hidden else gap).warning
-
         is_passing = self._passing(named)
         members = self._store.membership
 
@@ -92,10 +81,8 @@ class GapWatch:
                 return []
             known = set(before)
             gaps = [gap for gap in self._find(named) or () if gap not in known and not is_passing(gap)]
-            new = [sentence(gap) for gap in gaps if may_see(gap)]
-            if len(new) > MAX_WARNINGS:
-                new[MAX_WARNINGS:] = [f"'ha-manager status' has {len(new) - MAX_WARNINGS} more warnings."]
-            return new
+            old = (gap for gap in gaps if not gap.vmid or gap.vmid in managed)
+            return warnings_for(context, old, self._gaps.explained)
 
         return compare
 
@@ -163,9 +150,7 @@ class GapWatch:
     def _find(self, vmids: Sequence[int]) -> list[Gap] | None:
         """Returns the gaps of these guests, or all gaps. Returns ``None`` if that is not possible."""
         try:
-            return (
-                [gap for vmid in vmids for gap in self._gaps.of_guest(vmid)] if vmids else self._gaps.find()
-            )
+            return self._gaps.of(vmids)
         except KvorumError:
             return None  # the status and the list of problems report this error
         except Exception:
@@ -173,6 +158,28 @@ class GapWatch:
             return None
 
 
-def _managed(store: Store) -> frozenset[int]:
+def warnings_for(
+    context: Context, gaps: Iterable[Gap], explain: Callable[[Gap], Gap] = lambda gap: gap
+) -> list[str]:
+    """Returns the warnings about those gaps that the caller may see."""
+
+    def may_see(vmid: int | str) -> bool:
+        return context.allowed(f"/vms/{vmid}", "VM.Audit") if vmid else context.allowed("/", "Sys.Audit")
+
+    def sentence(gap: Gap) -> str:
+        """The reason may describe another guest, with which a rule keeps this one together."""
+        if all(map(may_see, re.findall(r"\b(?:vm|ct):(\d+)", gap.message))):
+            return explain(gap).warning
+        return replace(gap, code="", message="The cause is another guest.").warning
+
+    seen = [gap for gap in gaps if may_see(gap.vmid)]
+    warnings = [sentence(gap) for gap in seen[:MAX_WARNINGS]]
+    if len(seen) > MAX_WARNINGS:
+        warnings.append(f"'ha-manager status' has {len(seen) - MAX_WARNINGS} more warnings.")
+    return warnings
+
+
+def managed_guests(store: Store) -> frozenset[int]:
+    """Returns the ids of HA's guests."""
     sections = read_file(store, RESOURCES).file.sections
     return frozenset(int(each.id) for each in sections if each.id.isascii() and each.id.isdigit())

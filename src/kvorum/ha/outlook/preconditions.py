@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.fit import Code, Verdict
@@ -75,12 +76,22 @@ def obstacles(sid: str, verdicts: Mapping[str, Verdict], owner: str) -> list[str
 
 def cautions(verdicts: Mapping[str, Verdict]) -> list[str]:
     """Returns the obstacles and the unknown facts of those nodes that have the guest's disks."""
-    return [
-        found.sentence
-        for verdict in verdicts.values()
-        if not any(found.code in _DISKS for found in verdict.obstacles)
-        for found in (*verdict.obstacles, *verdict.unknown)
-    ]
+    warnings = list[str]()
+    for node, verdict in verdicts.items():
+        if any(found.code in _DISKS for found in verdict.obstacles):
+            continue
+        vmid = verdict.config.vmid
+        for found in verdict.obstacles:
+            cause = ErrorCode.HA_NODE_UNFIT.cause(
+                vmid=vmid, node=node, reason=found.sentence, why=str(found.code), subject=found.subject
+            )
+            warnings.append(CodedWarning(found.sentence, cause))
+        for found in verdict.unknown:
+            cause = ErrorCode.HA_NODE_UNCERTAIN.cause(
+                vmid=vmid, node=node, subject=found.subject or str(found.code)
+            )
+            warnings.append(CodedWarning(found.sentence, cause))
+    return warnings
 
 
 def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Collection[str]]) -> list[str]:

@@ -211,6 +211,11 @@ class Prospects:
             ]
         return sentences
 
+    def quoted(self, sid: str, text: str) -> Finding:
+        """Returns the finding about a resource that a prediction's ``text`` quotes, or an empty one."""
+        files = (file for _, file in self._guests.configs([sid]).values())
+        return next((self._guests.fits.quoted(vmid_of(sid), file, text) for file in files), Finding())
+
     def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
         """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""
         by_resource, in_maintenance = {}, read_status(self._store).maintenance

@@ -8,8 +8,8 @@ The status, the list of problems, the cluster's log and the warnings of commands
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import KW_ONLY, dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import StrEnum
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
@@ -52,6 +52,8 @@ class Gap(Finding):
     node: str = field(compare=False)
     is_started: bool = field(default=True, compare=False)
     """Whether HA is to keep the guest running."""
+    origin: Finding = field(default_factory=Finding, compare=False)
+    """The finding that ``message`` quotes, after ``Gaps.explained``."""
 
     @property
     def vmid(self) -> int:
@@ -62,12 +64,19 @@ class Gap(Finding):
     def warning(self) -> CodedWarning:
         """The sentence with its code, for the answer to the change that has opened the gap."""
         vmid, node, reason = self.vmid, self.node, self.message
+        why, subject = str(self.origin.code or self.code), self.origin.subject
         causes = {
-            Kind.STAYS_OFF: ErrorCode.HA_STAYS_OFF.cause(vmid=vmid, node=node, reason=reason),
-            Kind.NO_ROOM: ErrorCode.HA_NO_ROOM.cause(vmid=vmid, node=node, reason=reason),
-            Kind.IMMOVABLE: ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=reason),
+            Kind.STAYS_OFF: ErrorCode.HA_STAYS_OFF.cause(
+                vmid=vmid, node=node, reason=reason, why=why, subject=subject
+            ),
+            Kind.NO_ROOM: ErrorCode.HA_NO_ROOM.cause(
+                vmid=vmid, node=node, reason=reason, why=why, subject=subject
+            ),
+            Kind.IMMOVABLE: ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=reason, why=why, subject=subject),
             Kind.NEGLECTED: ErrorCode.HA_STALE_REPLICA.cause(vmid=vmid, node=node, reason=reason),
-            Kind.LEAVES_BEHIND: ErrorCode.HA_LEAVES_BEHIND.cause(vmid=vmid, node=node, reason=reason),
+            Kind.LEAVES_BEHIND: ErrorCode.HA_LEAVES_BEHIND.cause(
+                vmid=vmid, node=node, reason=reason, why=why, subject=subject
+            ),
             Kind.MAJORITY: ErrorCode.HA_NO_MAJORITY.cause(node=node, reason=reason),
         }
         return CodedWarning(self.sentence, causes[self.kind])
@@ -109,6 +118,14 @@ class Gaps:
                 cause = reason.replace(f"'{outlook.moves[sid]}'", "").replace(f"'{outlook.node}'", "")
                 gaps.append(Gap(cause, reason, kind=Kind.LEAVES_BEHIND, sid=sid, node=outlook.node))
         return gaps
+
+    def of(self, vmids: Sequence[int]) -> list[Gap]:
+        """Returns the gaps of these guests. Without any, returns all gaps."""
+        return [gap for vmid in vmids for gap in self.of_guest(vmid)] if vmids else self.find()
+
+    def explained(self, gap: Gap) -> Gap:
+        """Returns a gap with its ``origin``, by which a client translates the reason."""
+        return replace(gap, origin=self._prospects.quoted(gap.sid, gap.message)) if gap.sid else gap
 
     def is_used(self) -> bool:
         """Returns whether HA could move a guest. On a single node, it only restarts guests."""

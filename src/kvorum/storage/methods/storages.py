@@ -34,6 +34,7 @@ from kvorum.interface import (
     split_list,
 )
 from kvorum.interface.result_schema import Marked
+from kvorum.storage import named_by
 from kvorum.storage.config import (
     COMMON_KEYS,
     CONTENT_TYPES,
@@ -324,7 +325,9 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
         cause = ErrorCode.STORAGE_UNTESTED.cause(storage=entry.id, node=node)
         ctx.warnings.append(CodedWarning(f"storage '{entry.id}' was not tested, because {why}", cause))
     objects.warn_of_existing(ctx, f"/storage/{p.storage}")
-    _warn_of_guests(ctx, p.storage, "they now get the volumes with those names from the new storage")
+    ctx.warnings.extend(
+        named_by.warnings(ctx, p.storage, "they now get the volumes with those names from the new storage")
+    )
     ctx.warnings.extend((*ignored_settings(options, _SETTINGS).values(), *keys.warnings))
     ctx.warnings.extend(plain_again(ctx.store, entry))
     return _stored(entry, keys)
@@ -418,7 +421,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     )
     ctx.warnings.extend(keys.warnings)
     removal.warn(ctx)
-    _warn_of_guests(ctx, p.storage, "they would use a later storage with this name")
+    ctx.warnings.extend(named_by.removal_warnings(ctx, p.storage))
     await _warn_of_copies(ctx, p.storage)
 
 
@@ -483,14 +486,6 @@ def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
     """Refuse a setting that an older node does not know, because that node could not use the storage."""
     if "discard" in options:
         check_peers(ctx.store, "A storage's setting 'discard'")
-
-
-def _warn_of_guests(ctx: Context, storage: str, effect: str) -> None:
-    """Warn of the guests whose configurations or snapshots have volumes of a storage."""
-    volume = re.compile(rf"^\w+:(?:.*[ ,=])?{re.escape(storage)}:\S", re.MULTILINE)
-    files = ((vmid, ctx.store.read(path)) for vmid, path in ctx.store.guests().items())
-    if vmids := sorted(int(vmid) for vmid, file in files if file is not None and volume.search(file.text)):
-        ctx.warnings.append(f"storage '{storage}' is named by {objects.named_guests(ctx, vmids)}; {effect}")
 
 
 async def _warn_of_copies(ctx: Context, storage: str) -> None:
