@@ -29,14 +29,14 @@ GUESTS = {
     100: ("web", "n1", "local", 32, 2, 4096, "prod;www"),
     101: ("database", "n2", "local", 48, 4, 8192, "prod"),
     102: ("mail", "n3", "local", 24, 2, 4096, "prod"),
-    103: ("files", "n1", "shared", 64, 2, 2048, "office"),
+    103: ("files", "n1", "local", 64, 2, 2048, "office"),
     110: ("build", "n3", "local", 40, 4, 4096, "dev"),
     111: ("staging", "n2", "local", 32, 2, 2048, "dev;www"),
 }
 """Each guest's name, node, storage, disk size in MiB, cores, memory in MiB, and tags."""
 CLUSTER = {"name": "office"}
 STOPPED = 111
-REPLICAS = {100: "n2", 101: "n3", 102: "n1"}
+REPLICAS = {100: "n2", 101: "n3", 102: "n1", 103: "n2"}
 PROTECTED = (100, 101, 102, 103)
 HOST_PROBLEMS = re.compile("kvm|bridge")
 """The codes of the problems that come from running without root. They are left out."""
@@ -78,6 +78,8 @@ async def _back_up(nodes: ThreeNodes) -> None:
 
 async def _manage(nodes: ThreeNodes) -> None:
     await asyncio.gather(*(nodes.manage(vmid) for vmid in PROTECTED))
+    for vmid in GUESTS.keys() - PROTECTED:
+        await nodes.call("PUT", "/kvorum/cluster/protection", {"vmid": vmid, "ha": 0, "backup": 0})
 
 
 STEPS = (_create_guests, _replicate, _back_up, _manage)

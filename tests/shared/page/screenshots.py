@@ -30,20 +30,29 @@ def open_page(browser: Browser, cluster: ServedCluster, height: int) -> Page:
 def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
     """Writes the pictures. The last one cuts the power of a node."""
     expect(page.get_by_role("region", name="Problems")).to_contain_text("All is well")
-    expect(page.get_by_role("region", name="Totals")).to_contain_text(re.compile(r"\d protected"))
+    expect(page.get_by_role("region", name="Totals")).to_contain_text(re.compile(r"(\d) of \1 protected"))
     settle(page)
     page.screenshot(path=folder / "page.png")
 
+    cluster.run(cluster.nodes.call("PUT", "/kvorum/cluster/protection", {"vmid": 110, "ha": 1, "backup": 1}))
     show(page, "#/datacenter/guests")
     table = page.get_by_role("region", name="Guests")
     expect(table).to_contain_text("192.0.2.110")
     table.screenshot(path=folder / "vms.png")
+
+    snapshot = {"snapname": "before-upgrade", "description": "Debian 12, all services checked"}
+    cluster.run(cluster.nodes.run("POST", f"{cluster.nodes.vm(100)}/snapshot", snapshot))
+    show(page, "#/guest/100/timeline")
+    timeline = page.get_by_role("region", name="Timeline")
+    expect(timeline).to_contain_text("before-upgrade")
+    timeline.screenshot(path=folder / "timeline.png")
 
     show(page, "#/guest/110")
     page.get_by_role("button", name="Protect this VM").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_enabled()
     settle(page)
+    dialog.evaluate("dialog => dialog.style.borderRadius = 0")  # the view would show in its corners
     dialog.screenshot(path=folder / "protect.png")
     page.keyboard.press("Escape")
 
@@ -53,7 +62,8 @@ def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
     page.reload()
     expect(page.locator(".kv-outages").first).to_contain_text("110 build")
     settle(page)
-    page.screenshot(path=folder / "failure.png", clip={"x": 0, "y": 0, "width": WIDTH, "height": 480})
+    bottom = page.get_by_role("region", name="Problems").evaluate("box => box.getBoundingClientRect().bottom")
+    page.screenshot(path=folder / "failure.png", clip={"x": 0, "y": 0, "width": WIDTH, "height": bottom + 12})
 
 
 def main(folder: Path) -> None:
