@@ -1,36 +1,35 @@
 import { beforeEach, expect, test, vi } from "vitest";
 import { ApiError } from "./client";
 import { switchCard } from "./firewall";
-import { setOptions } from "./guest";
 
+const send = vi.hoisted(() => vi.fn());
 vi.mock("../i18n/current", () => ({ words: () => ({}) }));
-vi.mock("./guest", () => ({ setOptions: vi.fn() }));
+vi.mock("./client", async (original) => ({ ...(await original<object>()), call: send }));
 vi.mock("./live", () => ({
   readConfig: () => Promise.resolve({ net0: "virtio,bridge=vmbr0", digest: "a" }),
+  refreshAll: vi.fn(),
+  reread: vi.fn(),
 }));
 
 const GUEST = { type: "qemu", node: "n1", vmid: 100 } as const;
+const PATH = "/nodes/n1/qemu/100/config";
+const CHANGE = { net0: "virtio,bridge=vmbr0,firewall=1", digest: "a" };
 const PENDING = "no filter; the change is pending and takes effect at the next start";
-const set = vi.mocked(setOptions);
-const refusal = (net0: string) => new ApiError(400, { message: "refused", fields: { net0 } });
+const refusal = (fields: Record<string, string>) => new ApiError(400, { message: "refused", fields });
 
 beforeEach(() => {
-  set.mockReset().mockResolvedValue();
+  send.mockReset();
 });
 
-test("a switch that the running guest refuses is taken back", async () => {
-  set.mockRejectedValueOnce(refusal(PENDING));
-  await expect(switchCard(GUEST, "net0", true)).rejects.toThrow(/^no filter$/);
-  expect(set).toHaveBeenLastCalledWith(GUEST, { net0: "virtio,bridge=vmbr0" });
+test("the server is asked to take back a refused switch, and nothing more is written", async () => {
+  send.mockRejectedValueOnce(refusal({ net0: "no filter" }));
+  await expect(switchCard(GUEST, "net0", true)).rejects.toThrow("no filter");
+  expect(send.mock.calls).toEqual([["PUT", PATH, { ...CHANGE, "kvorum-revert-failed": 1 }]]);
 });
 
-test("a switch that can't be taken back is said to be pending", async () => {
-  set.mockRejectedValueOnce(refusal(PENDING)).mockRejectedValueOnce(new Error("no quorum"));
+test("a switch that an older node can't take back is said to be pending", async () => {
+  send.mockRejectedValueOnce(refusal({ "kvorum-revert-failed": "unknown" }));
+  send.mockRejectedValueOnce(refusal({ net0: PENDING }));
   await expect(switchCard(GUEST, "net0", true)).rejects.toThrow(PENDING);
-});
-
-test("a switch that has changed nothing writes nothing more", async () => {
-  set.mockRejectedValueOnce(refusal("invalid"));
-  await expect(switchCard(GUEST, "net0", true)).rejects.toThrow("invalid");
-  expect(set).toHaveBeenCalledTimes(1);
+  expect(send).toHaveBeenLastCalledWith("PUT", PATH, CHANGE);
 });
