@@ -44,6 +44,7 @@ export const deLists: Shape<typeof enLists> = {
       create: "neue anlegen",
       account: "2fa mfa tfa totp otp passkey yubikey passwort",
     },
+    timelineKeywords: "snapshots sicherungen backups wiederherstellen rollback",
     nodeKeywords: {
       disks: "smart s.m.a.r.t. festplatten platten ssd hdd nvme raid verschleiß",
       network: "vlan bridge bond lacp netzwerkkarte gateway mtu",

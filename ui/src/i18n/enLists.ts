@@ -45,6 +45,7 @@ export const enLists = {
       account: "2fa mfa tfa totp otp passkey yubikey password",
     },
     /** The same for the tabs of a node. */
+    timelineKeywords: "snapshots backups restore rollback",
     nodeKeywords: {
       disks: "smart s.m.a.r.t. ssd hdd nvme raid wear wipe",
       network: "vlan bridge bond lacp nic gateway mtu",

@@ -56,7 +56,8 @@ test.each([
   ["new vm", ["Create VM|"]],
   ["start web", ["Start|2100 old-web"]],
   ["start", []],
-  ["db snap", ["Snapshots|1000 db"]],
+  ["db snap", ["Timeline|1000 db"]],
+  ["db restore", ["Timeline|1000 db"]],
   ["reboot n2", ["Reboot|Node n2"]],
 ])("%j finds %j", (text, results) => {
   expect(search(text)).toEqual(results);

@@ -221,7 +221,8 @@ function* guestTasks(words: string[], { cluster, may, hiddenTabs, t }: Scope): I
     }
     for (const tab of guestTabs(guest.type).slice(1)) {
       const route = { view: "guest", vmid: guest.vmid, tab } as const;
-      if (matches(t.tab[tab], guest) && !hiddenTabs.has(tab) && maySee(route, may))
+      const name = tab === "timeline" ? `${t.tab[tab]} ${t.search.timelineKeywords}` : t.tab[tab];
+      if (matches(name, guest) && !hiddenTabs.has(tab) && maySee(route, may))
         yield { label: t.tab[tab], detail, subject: guest, target: { route } };
     }
   }
