@@ -51,7 +51,7 @@ async def test_everyday_tasks_show_their_steps_and_one_result(three_nodes: Three
     assert steps[steps.index("preparing the target") + 1 :] == [
         "copying the disks while the guest runs",
         "sending the memory",
-        "VM 100: the disks on this node are now the VM's replica",
     ]
+    assert "now the VM's replica" in task.log and not any("100-0" in step for step in steps)
     assert "steps: " in task.log and "removing the disks" not in task.log
     assert await run(f"{cluster.vm(100)}/status/stop") == ["asking HA to stop VM 100", "VM 100 is stopped"]

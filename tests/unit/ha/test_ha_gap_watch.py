@@ -134,6 +134,19 @@ async def test_only_a_gap_that_lasts_is_logged_and_only_once() -> None:
             assert len(logged) == count
 
 
+async def test_a_start_on_the_last_node_does_not_warn_that_the_others_are_offline() -> None:
+    cluster = Cluster("n1", "n2")
+    await cluster.vote(2, device=True)
+    members = (Member("n1", 1, "192.0.2.1", True, 1), Member("n2", 2, "192.0.2.2", False, 1))
+    cluster.set_membership(Membership("home", members, True, 2))
+    await cluster.write("ha/resources.cfg", "vm: 100\n\tstate ignored\n")
+    gaps = Gaps(cluster, Prospects(cluster))
+    assert not gaps.of_guest(100)
+    warnings = GapWatch(cluster, Prospects(cluster), print).begin(Mock(), [100])
+    await cluster.write("ha/resources.cfg", "vm: 100\n")
+    assert [gap.code for gap in gaps.of_guest(100)] == ["alone"] and not warnings()
+
+
 async def test_a_self_tests_vm_has_no_gaps() -> None:
     cluster, vmid = Cluster("n1", "n2", "n3"), 999990693
     await cluster.vote(3)

@@ -81,6 +81,8 @@ class GapWatch:
                 return []
             known = set(before)
             gaps = [gap for gap in self._find(named) or () if gap not in known and not is_passing(gap)]
+            if vmids and len(members.online) == 1:  # the absent nodes are the cause, and have their own entry
+                gaps = [gap for gap in gaps if gap.code != Cause.ALONE]
             old = (gap for gap in gaps if not gap.vmid or gap.vmid in managed)
             return warnings_for(context, old, self._gaps.explained)
 

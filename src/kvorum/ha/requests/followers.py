@@ -60,7 +60,7 @@ class Followers:
         self._working.discard(job.sid)
         for follower in self.of(job.sid):
             if failed is not None:
-                follower.log.line(f"HA's task has failed: {failed.reason}")
+                follower.log.line(detail(f"HA's task has failed: {failed.reason}"))
             follower.ended.append((job, failed))
             follower.changed.notify()
 

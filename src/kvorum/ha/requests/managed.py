@@ -132,15 +132,16 @@ class ManagedGuests(Participant, Fencing):
             self._check_restarts(sid, status)
             return None  # the guest shuts down as usual, and HA takes over the start that follows
         command, action = _REQUESTS[kind]
+        verb = "shut down" if kind is Kind.SHUTDOWN else command
         if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
-            require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} {label}")
+            require_armed(self._store, f"{verb} {label}")
         is_asked = kind is Kind.START and operation.origin is Origin.USER and not operation.ends_reboot
         tries_again = is_asked and record.disarm is None and status is not None and status.could_not_start
         if kind in (Kind.START, Kind.MIGRATE) and not tries_again:
             refuse_in_error(sid, record)
 
         async def run(log: TaskLog) -> None:
-            log.line(step(f"Requesting HA {command} for {label}", shown=f"asking HA to {command} {label}"))
+            log.line(step(f"Requesting HA {command} for {label}", shown=f"asking HA to {verb} {label}"))
             if tries_again:
                 await self._forget_failed_starts(sid, operation.who)
             with self._followers.follow(sid, log) as follower:

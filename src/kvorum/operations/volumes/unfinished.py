@@ -500,7 +500,9 @@ class Unfinished:
         if unneeded:
             task_log.line(f"{type.label(vmid)}: its old disks do not become its replica, because {unneeded}")
         else:
-            task_log.line(f"{type.label(vmid)}: the disks on this node are now the {type.noun}'s replica")
+            task_log.line(
+                detail(f"{type.label(vmid)}: the disks on this node are now the {type.noun}'s replica")
+            )
         for name in left.earlier:
             if unneeded:
                 task_log.warn(f"snapshot '{name}', a restore point, is not kept, because {unneeded}")

@@ -420,7 +420,7 @@ class Runner:
         if pause is not None:
             pause.wanted.set()
             await pause.ended.wait()
-        job_log.line(step(f"{id}: start replication job", shown=f"updating the replica of job {id}"))
+        job_log.line(step(f"{id}: start replication job", shown="updating the replica"))
         try:
             if not self._store.membership.quorate:
                 raise NoQuorum("cluster not ready - no quorum?")
