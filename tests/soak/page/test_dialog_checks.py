@@ -72,7 +72,7 @@ def test_a_vm_gets_ha_and_a_group_by_clicks_and_migrates_only_within_it(page: Pa
     press(page, "Eject the CD")
     press(page, "Enable HA on pve, pve2, pve3")
     expect(dialog).not_to_contain_text("HA does not run")
-    dialog.get_by_role("group", name="Group").get_by_label("pve2").uncheck()
+    dialog.get_by_role("group", name="Nodes").get_by_label("pve2").uncheck()
     press(page, "Add")
     expect(dialog).to_have_count(0)
     rule = {"rule": "vm100-nodes", "type": "node-affinity", "resources": "vm:100", "nodes": "pve,pve3"}

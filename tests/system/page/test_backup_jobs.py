@@ -70,6 +70,19 @@ def test_a_job_gets_a_second_place(page: Page, server: Any) -> None:
     assert server.world.backup_jobs["nightly"]["second-node"] == "auto"
 
 
+def test_a_new_job_on_a_local_storage_proposes_another_node(page: Page, server: Any) -> None:
+    server.world.storage_entries[0]["content"] = "backup"
+    dialog = open_tab(page, server)
+    page.reload()
+    page.get_by_role("region", name="Backup jobs").get_by_role("button", name="Add", exact=True).click()
+    second = dialog.get_by_label("Second copy")
+    for storage, place in (("local", "auto/"), ("nas", "/"), ("local", "auto/")):
+        dialog.locator("#storage").select_option(storage)
+        expect(second).to_have_value(place)
+    second.select_option(label="none")
+    expect(second).to_have_value("/")
+
+
 def test_a_new_job_saves_the_settings_and_root_gets_their_key(page: Page, server: Any) -> None:
     dialog, jobs = open_tab(page, server), page.get_by_role("region", name="Backup jobs")
     jobs.get_by_role("button", name="Add", exact=True).click()

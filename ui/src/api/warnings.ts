@@ -5,6 +5,7 @@ import { loadSentences } from "../errors/sentences";
 import { currentLanguage } from "../i18n/current";
 import { forPage } from "../i18n/serverText";
 import type { Cause } from "./client";
+import type { TaskRow } from "./types";
 
 /** An answer with warnings. */
 export interface Warned {
@@ -16,6 +17,8 @@ export interface Warned {
 export interface Warning {
   text: string;
   cause?: Cause | undefined;
+  /** The task that has logged the warning. */
+  task?: TaskRow;
 }
 
 /** Returns an answer's warnings, with the page's sentences in place of all texts whose code it knows. */

@@ -54,7 +54,10 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const hasOlderNodes = useProblemRows().data?.some(({ code }) => code === "versions-differ") ?? false;
   const usual = hasOlderNodes || draft.values.dumpdir ? "" : "1";
   const settings = choseSettings ? (draft.values.settings ?? "") : usual;
-  const form: JobForm = { ...draft, retention, values: { ...draft.values, storage, settings } };
+  const [choseSecond, setChoseSecond] = useState(job !== undefined);
+  const secondNode = usual && isOnEachNode(entry, cluster) && !entry?.nodes ? "auto" : "";
+  const second: JobForm["values"] = choseSecond ? {} : { "second-node": secondNode };
+  const form: JobForm = { ...draft, retention, values: { ...draft.values, storage, settings, ...second } };
   const { errors, attempt, ...state } = useAttempt(
     "id",
     "vmid",
@@ -103,7 +106,15 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         options={plain(storages ?? [])}
         error={errors.storage ?? (storages?.length === 0 ? t.noStorage : undefined)}
       />
-      <SecondPlace cluster={cluster} form={form} errors={errors} onChange={set} />
+      <SecondPlace
+        cluster={cluster}
+        form={form}
+        errors={errors}
+        onChange={(changes) => {
+          setChoseSecond(true);
+          set(changes);
+        }}
+      />
       <SelectField
         id="retention"
         label={t.retention}
@@ -174,13 +185,16 @@ interface GuestSelectionProps {
   onChange: (changes: Partial<JobForm>) => void;
 }
 
+/** Returns whether each node has its own files on a storage, so that another node can keep a copy. */
+const isOnEachNode = (entry: { type: string; shared?: unknown } | undefined, { nodes }: Cluster): boolean =>
+  entry !== undefined && !entry.shared && ["dir", "btrfs"].includes(entry.type) && nodes.length > 1;
+
 /** Selects the node or the storage that keeps a second copy. A value has the form `NODE/STORAGE`. */
 function SecondPlace({ cluster, form: { values }, errors, onChange }: GuestSelectionProps) {
   const { backupJobs: t } = useText();
   const storages = useBackupStorages() ?? [];
   const first = useStorageEntries().data?.find(({ storage }) => storage === values.storage);
-  const isLocal = first !== undefined && !first.shared && ["dir", "btrfs"].includes(first.type);
-  const nodes = isLocal && cluster.nodes.length > 1 ? ["auto", ...cluster.nodes.map(({ name }) => name)] : [];
+  const nodes = isOnEachNode(first, cluster) ? ["auto", ...cluster.nodes.map(({ name }) => name)] : [];
   const value = `${values["second-node"] ?? ""}/${values["second-storage"] ?? ""}`;
   const others = storages.filter((storage) => storage !== values.storage);
   const places = new Set([

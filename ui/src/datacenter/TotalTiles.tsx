@@ -8,7 +8,7 @@ import { Usage } from "../shell/parts";
 import { hrefOf, type Tab } from "../shell/route";
 import { shownState, type Cluster } from "../tree/model";
 import { QuorumState, useCurrentQuorum } from "./QuorumCard";
-import { protectionOf, totalsOf, type Share } from "./totals";
+import { countedGuests, protectionOf, totalsOf, type Share } from "./totals";
 
 export function TotalTiles({ cluster }: { cluster: Cluster }) {
   const { t } = useLanguage();
@@ -16,7 +16,7 @@ export function TotalTiles({ cluster }: { cluster: Cluster }) {
   const quorum = useCurrentQuorum();
   const { data, error } = useVerdicts();
   const safe = data && !error ? protectionOf(data) : undefined;
-  const states = cluster.guests.map(shownState);
+  const states = countedGuests(cluster).map(shownState);
   const down = states.filter((state) => state === "crashed" || state === "unknown").length;
   const stopped = states.filter((state) => state === "stopped").length;
   const ratio = ({ used, total }: Share) => t.totals.ratio(used, total);

@@ -51,6 +51,7 @@ test("the totals leave out templates, dead nodes and backups' storages, and coun
         vm(100, "n1"),
         vm(101, "n1", { status: "stopped" }),
         vm(102, "dead"),
+        vm(999_996_064, "n1"), // a restore test
         vm(103, "n2", { template: 1 }),
       ],
     ],

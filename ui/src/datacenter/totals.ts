@@ -1,7 +1,7 @@
 /** Adds up the guests, processors, memory and storage of the cluster. Pure. */
 
 import type { Verdict } from "../api/verdicts";
-import { sharedStorages, type Cluster, type Storage } from "../tree/model";
+import { sharedStorages, type Cluster, type Guest, type Storage } from "../tree/model";
 
 export interface Share {
   used: number;
@@ -27,9 +27,16 @@ export function distinctStorages(cluster: Cluster): Storage[] {
   return [...sharedStorages(cluster), ...local];
 }
 
+/** The server gives the short-lived guests of restore tests the ids from this one on. */
+const FIRST_TEST_ID = 999_990_000;
+
+/** Returns all guests but templates and those of restore tests. */
+export const countedGuests = ({ guests }: Cluster): Guest[] =>
+  guests.filter(({ vmid, state }) => state !== "template" && vmid < FIRST_TEST_ID);
+
 /** Counts only what guests can use now: the online nodes, and the available storages for guests' disks. */
 export function totalsOf(cluster: Cluster): Totals {
-  const guests = cluster.guests.filter(({ state }) => state !== "template");
+  const guests = countedGuests(cluster);
   const online = cluster.nodes.filter(({ state }) => state === "online");
   const reports = online.flatMap(({ resource }) => resource ?? []);
   const storages = distinctStorages(cluster)

@@ -21,7 +21,7 @@ import { currentLanguage } from "../i18n/current";
 import { forPage } from "../i18n/serverText";
 import { useText } from "../i18n/text";
 import { hrefOf, useRoute } from "../shell/route";
-import { taskState } from "../tasks/model";
+import { taskState, taskTitle } from "../tasks/model";
 import { loadSentences } from "./sentences";
 
 const PREFIX = "WARN: ";
@@ -46,7 +46,11 @@ export function Warnings() {
     box.current?.scrollIntoView({ block: "nearest" });
   }, [warnings]);
   useEffect(() => dismissWarnings, []); // The next user must not see them.
-  const view = hrefOf(useRoute());
+  const route = useRoute();
+  const view = hrefOf(route);
+  // A task may end when the user already looks at another guest.
+  const sourceOf = (task: TaskRow | undefined) =>
+    task && route.view === "guest" && task.id !== String(route.vmid) ? `${taskTitle(task, t)}: ` : "";
   useEffect(leaveWarnings, [view]);
   // A replication may close these gaps by itself.
   const gaps = warnings.filter(({ cause }) => cause?.code === "ha-stays-off");
@@ -59,8 +63,8 @@ export function Warnings() {
         title={t.errors.warnings}
         actionClose={<AlertActionCloseButton aria-label={t.close} onClose={dismissWarnings} />}
       >
-        {warnings.map(({ text }) => (
-          <p key={text}>{text}</p>
+        {warnings.map(({ text, task }) => (
+          <p key={text}>{sourceOf(task) + text}</p>
         ))}
       </Alert>
       {gaps.length > 0 && <GapWatch gaps={gaps} />}
@@ -81,12 +85,13 @@ function GapWatch({ gaps }: { gaps: readonly ShownWarning[] }) {
 
 const vmidOf = (warning: Warning | undefined): number => Number(warning?.cause?.values.vmid);
 
-async function warningsOf({ node, upid }: TaskRow): Promise<Warning[]> {
-  const lines = await call("GET", `${taskPath(node, upid)}/log`, { limit: 0 });
+async function warningsOf(task: TaskRow): Promise<Warning[]> {
+  const lines = await call("GET", `${taskPath(task.node, task.upid)}/log`, { limit: 0 });
   const warnings = lines.filter((line) => line.t.startsWith(PREFIX));
   const sentenceFor = warnings.some(({ cause }) => cause) ? await loadSentences() : undefined;
   return warnings.map(({ t: line, cause }) => ({
     text: (cause && sentenceFor?.(cause, currentLanguage())) ?? forPage(line.slice(PREFIX.length)),
     cause,
+    task,
   }));
 }

@@ -5,6 +5,7 @@ import { setNeed, useVerdicts, type Finding } from "../api/verdicts";
 import { useText } from "../i18n/text";
 import { useVerdictText } from "../i18n/verdict";
 import { Findings, findingsOf, type Part } from "../protection/Findings";
+import { awaitsNode } from "../protection/offer";
 import { Failure, useAttempt } from "../shell/form";
 import { Act, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
@@ -41,6 +42,7 @@ export function Protection({ guest, cluster }: Props) {
   };
   const isOffered =
     data?.[0]?.level !== "fine" &&
+    !(data?.[0] && awaitsNode(data[0], cluster.nodes)) &&
     !isPending &&
     state !== "template" &&
     state !== "unknown" &&

@@ -540,7 +540,7 @@ export const de: Dictionary = {
       vzdump: "Sicherung",
       qmrestore: "VM {id} wiederherstellen",
       backupcopy: "Sicherungen kopieren",
-      restoretest: "Sicherung von VM {id} testen",
+      restoretest: "Sicherung von {id} testen",
       vncproxy: "Konsole von",
       spiceproxy: "SPICE von VM",
       vncshell: "Shell",

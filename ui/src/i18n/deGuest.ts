@@ -326,8 +326,7 @@ export const deGuest: Shape<typeof enGuest> = {
     unusable: {
       "no-point": "Das Ziel hat noch keinen Wiederherstellungspunkt.",
       "other-target": "Die Wiederherstellungspunkte liegen auf einem früheren Ziel.",
-      "target-off":
-        "Das Ziel ist offline. Sein Replikat ist wieder nutzbar und wird aktualisiert, sobald es zurück ist.",
+      "target-off": "Das Ziel ist offline.",
       "lacks-disk": "Dem Replikat fehlt eine Festplatte.",
       "disk-replaced": "Eine Festplatte wurde nach dem letzten Lauf ersetzt oder verschoben.",
       "other-guest": "Das Replikat gehört zu einer früheren VM mit dieser ID.",

@@ -19,7 +19,7 @@ export const deHa: Shape<typeof enHa> = {
     enableText:
       "Sobald HA auf einem Knoten eine VM betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
     enableOn: (nodes) => `HA auf ${nodes} aktivieren`,
-    group: "Gruppe",
+    group: "Knoten",
     groupText: "Die Knoten, auf denen die VM laufen darf. Lassen Sie einen weg, bekommt die VM eine Regel.",
     groupFailed: (reason) =>
       `Die VM darf auf jedem Knoten laufen, weil ihre Regel abgelehnt wurde: ${reason}`,

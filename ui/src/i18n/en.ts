@@ -521,7 +521,7 @@ export const en = {
       vzdump: "Back up",
       qmrestore: "Restore VM",
       backupcopy: "Copy backups",
-      restoretest: "Test a backup of VM",
+      restoretest: "Test a backup of",
       vncproxy: "Console of",
       spiceproxy: "SPICE of VM",
       vncshell: "Shell",

@@ -321,7 +321,7 @@ export const enGuest = {
     unusable: {
       "no-point": "The target has no restore point yet.",
       "other-target": "The restore points are on a former target.",
-      "target-off": "The target is offline. Its replica can be used and updated once it is back.",
+      "target-off": "The target is offline.",
       "lacks-disk": "The replica lacks a disk.",
       "disk-replaced": "A disk was replaced or moved after the last run.",
       "other-guest": "The replica belongs to an earlier VM with this ID.",

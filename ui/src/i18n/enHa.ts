@@ -15,7 +15,7 @@ export const enHa = {
     enable: "Run this on every node that should run VMs under HA:",
     enableText: "Once HA runs a VM on a node, that node restarts by itself whenever it loses quorum.",
     enableOn: (nodes: string) => `Enable HA on ${nodes}`,
-    group: "Group",
+    group: "Nodes",
     groupText: "The nodes that may run the VM. If you leave one out, the VM gets a rule.",
     groupFailed: (reason: string) => `The VM may run on any node, because its rule was refused: ${reason}`,
     anyNode: "The VM may run on any node.",

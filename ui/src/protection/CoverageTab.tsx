@@ -27,6 +27,7 @@ import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { Findings, findingsOf, rankOf, useFindingText, type Part } from "./Findings";
+import { awaitsNode } from "./offer";
 import { allLocations, orphans } from "./orphans";
 import "./protection.css";
 
@@ -120,14 +121,16 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
                 </td>
               ))}
               <td className="kv-acts">
-                {needsUser(verdict) && !isOffline(cluster, guest.node) && (
-                  <Act
-                    name={t.guest.protect}
-                    label={v.protect(labelOf(guest))}
-                    refused={refusalOf(guest, cluster, may, t)(privilegeFor("protect"))}
-                    onClick={() => begin(guest, "protect")}
-                  />
-                )}
+                {needsUser(verdict) &&
+                  !awaitsNode(verdict, cluster.nodes) &&
+                  !isOffline(cluster, guest.node) && (
+                    <Act
+                      name={t.guest.protect}
+                      label={v.protect(labelOf(guest))}
+                      refused={refusalOf(guest, cluster, may, t)(privilegeFor("protect"))}
+                      onClick={() => begin(guest, "protect")}
+                    />
+                  )}
               </td>
             </tr>
           ))

@@ -7,6 +7,7 @@ import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/excl
 import OutlinedCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-circle-icon";
 import QuestionCircleIcon from "@patternfly/react-icons/dist/esm/icons/question-circle-icon";
 import type { Finding, Level, Verdict } from "../api/verdicts";
+import { forPage } from "../i18n/serverText";
 import { useLanguage } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
 import { useVerdictText } from "../i18n/verdict";
@@ -69,7 +70,7 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
       storage: places && code !== "backup-unknown" ? new Intl.ListFormat(language).format(places) : storage,
       node,
       percent,
-      reason,
+      reason: forPage(reason),
     });
   };
 }

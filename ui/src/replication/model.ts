@@ -56,7 +56,7 @@ export function syncText(row: ReplicationRow, t: Dictionary, language: Language)
     case "alone":
       return sync.alone(
         row.sync_since ? moment(row.sync_since, language, new Date()) : "",
-        forPage(row.sync_reason ?? ""),
+        row.replica_unusable === "target-off" ? "" : forPage(row.sync_reason ?? ""),
       );
     case "stopped":
       return isOutOfSync(row) ? sync.lastRun : undefined;
