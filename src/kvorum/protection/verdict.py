@@ -363,7 +363,7 @@ def _test(entries: Sequence[Entry]) -> Statement | None:
     if not last.tested:
         return Statement(Code.TEST_NONE, Level.NOTE)
     if last.passed:
-        return Statement(Code.TEST_PASSED, Level.FINE, last.tested)
+        return Statement(Code.TEST_PASSED, Level.FINE, last.tested, cause=None if copies else "older")
     return Statement(Code.TEST_FAILED, Level.GAP, last.tested)
 
 

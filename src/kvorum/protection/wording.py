@@ -100,7 +100,8 @@ def brief(rows: list[dict[str, Any]]) -> str:
 
 
 def _safeguards(row: dict[str, Any]) -> Iterator[str]:
-    tested = "tested " if row.get("test", {}).get("code") == "test-passed" else ""
+    test = row.get("test", {})
+    tested = "tested " if test.get("code") == "test-passed" and test.get("cause") != "older" else ""
     backup = row["backup"][0]
     where = {"storage": backup["places"][0]} if backup.get("places") else {}  # another node's "local"
     yield f"{tested}backup {sentence(backup | where)}"

@@ -287,6 +287,10 @@ def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None
     assert first == "VM 100: backup from 2026-03-14 02:00 on n1 and n2, replica on n2, HA"
     assert "02:00 on n3," in lines(verdict(stock({"n3/local": [BACKUP]})))[0]
     assert last == "1 of 1 protected. All is well."
+    for at, words in ((LAST, ": tested backup from"), (LAST - DAY, ": backup from")):
+        first_copy = older(0, name=7, tested=NOW, passed=True, tested_backup=at)
+        twins = {"n1/local": [first_copy], "n2/local": [Entry(100, BACKUP.owner, LAST + 70, name=7)]}
+        assert words in lines(verdict(stock(twins)))[0]
     assert lines(
         verdict(stock({"n2/nas": [FAILED]})), verdict(vmid=101, **BARE), verdict(vmid=102, **BARE)
     ) == [
