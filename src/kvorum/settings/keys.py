@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import json
 import os
 import re
 from dataclasses import dataclass, field
@@ -71,6 +72,8 @@ class KeyFile(msgspec.Struct, frozen=True, kw_only=True):
 
 def parse(text: str) -> KeyFile:
     """Reads a key file, or the bare key. Raises ``ParameterError``."""
+    # Notes and mails turn the indentation into no-break spaces.
+    text = re.sub(r'("(?:[^"\\]|\\.)*"?)|\s', lambda match: match[1] or " ", text)
     try:
         file = msgspec.json.decode(text[text.index("{") : text.rindex("}") + 1], type=KeyFile)
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -109,7 +112,8 @@ def hand_out(edit: Edit, config: StorageConfig) -> str:
     marks = [key.id, *(_mark(edit.store, entry) for entry in entries)]
     edit.update(HANDED_OUT, "".join(f"{mark}\n" for mark in marks))
     files[HANDED_OUT] = edit.text(HANDED_OUT)
-    return msgspec.json.format(msgspec.json.encode(KeyFile(about=_ABOUT, key=key.text, files=files))).decode()
+    # In ASCII, a password survives any code page on its way to the new server.
+    return json.dumps(msgspec.to_builtins(KeyFile(about=_ABOUT, key=key.text, files=files)), indent=2)
 
 
 def secret_paths(storage: str) -> list[str]:

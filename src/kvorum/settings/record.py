@@ -14,7 +14,7 @@ from kvorum.settings import keys
 from kvorum.storage import Storages
 from kvorum.store import Edit, Store, Write, restore_marker
 
-FILE = "priv/restored.json"
+FILE = restore_marker.RECORD
 FOLDER = "priv/restored"
 """Has the archive's files that wait for a guest, a node or the release."""
 CHECK = "settings"
@@ -87,17 +87,14 @@ async def problems(store: Store, storages: Storages) -> list[Problem]:
     if restore_marker.is_paused(store):
         message = "HA, replication, pruning and starts at boot are paused after the cluster's restore."
         remedy = "Check the guests, then run 'pvecm settings release'."
-        return [Problem("settings-paused", Severity.WARNING, cluster, message, remedy)]
+        found.append(Problem("settings-paused", Severity.WARNING, cluster, message, remedy))
+        lost, present = record.guests if (record := read(edit)) else {}, store.guests()
+        if names := ", ".join(str(vmid) for vmid in sorted(lost) if str(vmid) not in present):
+            found.append(_not_back(names))
+        return found
     if (record := read(edit)) is not None:
         if names := ", ".join(map(str, (*absent_nodes(edit, record), *sorted(record.guests)))):
-            message = f"These nodes and guests are not back after the cluster's restore: {names}."
-            remedy = (
-                "Join the nodes, and run 'pvecm settings restore' again. To give them up, run 'pvecm "
-                "settings release --forget'."
-            )
-            found.append(
-                Problem("settings-waiting", Severity.NOTICE, cluster, message, remedy, {"names": names})
-            )
+            found.append(_not_back(names))
         else:
             message = (
                 "All nodes and guests are back, but the jobs and HA's entries of the last ones still wait."
@@ -109,3 +106,12 @@ async def problems(store: Store, storages: Storages) -> list[Problem]:
         remedy = "Run 'pvecm settings key > FILE', and keep that file outside the cluster."
         found.append(Problem("settings-key-unsaved", Severity.NOTICE, cluster, message, remedy))
     return found
+
+
+def _not_back(names: str) -> Problem:
+    message = f"These nodes and guests are not back after the cluster's restore: {names}."
+    remedy = (
+        "Join the nodes, and run 'pvecm settings restore' again. To give them up, run 'pvecm "
+        "settings release --forget'."
+    )
+    return Problem("settings-waiting", Severity.NOTICE, Object.cluster(), message, remedy, {"names": names})

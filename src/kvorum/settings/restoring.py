@@ -170,7 +170,7 @@ class Restore:
                 plan.add(Part.ADOPTED, f"{config.label} from its backup of {where}")
             if way.spare:
                 plan.add(Part.NOTE, "these volumes stay unused, and may have newer data", *way.spare)
-            if config.lock not in ("", "backup") and not (way.obstacle or way.backup):
+            if config.lock not in (None, "backup") and not (way.obstacle or way.backup):
                 plan.add(Part.NOTE, "these guests were locked; check their disks, then unlock them", vmid)
             if guest.is_held:
                 plan.add(Part.NOTE, _HELD, vmid)

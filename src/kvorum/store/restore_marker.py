@@ -3,6 +3,8 @@
 from kvorum.store.api import Store
 
 PAUSED = "paused-after-restore"
+RECORD = "priv/restored.json"
+"""Exists until all nodes and guests are back, or given up."""
 UNTIL = "until 'pvecm settings release'"
 
 

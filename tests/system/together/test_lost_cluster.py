@@ -73,6 +73,7 @@ async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nod
     async with fresh_after(old) as new:
         survivors, plan = new["n1"].images(), await new.call("POST", f"{PATH}/plan", request)
         assert "surviving disks: 100" in plan and "VM 101 from its backup" in plan and "reach: 102" in plan
+        assert "locked" not in plan
         assert new.store.read("storage.cfg") is None
 
         copying = asyncio.Event()
@@ -100,7 +101,8 @@ async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nod
         await new.wait(new["n1"].service(HostGuests).start_onboot_guests())
         await new.run("POST", VZDUMP, job)
         assert len(list(old.root.glob("shared/dump/*-101-*.vma"))) == 2 and not new.runs_on(100)
-        assert await new.codes() == ["settings-paused"] and len(await new.call("GET", PATH)) == 1
+        assert sorted(await new.codes()) == ["settings-paused", "settings-waiting"]
+        assert len(await new.call("GET", PATH)) == 1
         await new.run("POST", f"{PATH}/release")
         assert [row["sid"] for row in await new.call("GET", "/cluster/ha/resources")] == ["vm:100"]
         assert await new.codes() == ["settings-waiting"]

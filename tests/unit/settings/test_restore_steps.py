@@ -28,6 +28,7 @@ from kvorum.settings.shelves import Name
 from kvorum.storage import StorageConfig
 from kvorum.storage.model import Verification, Volume
 from kvorum.store import Edit, Member, Membership, edit_files, restore_marker
+from kvorum.store.file_checks import FileChecks
 
 NODES = [ConfiguredNode(f"n{n}", n, 1, {0: f"192.0.2.{n}"}) for n in (1, 2)]
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images,backup\n"
@@ -282,3 +283,18 @@ async def test_the_key_is_due_when_the_archives_move_to_another_namespace() -> N
     await edit_files(store, partial(keys.hand_out, config=StorageConfig.parse(text)), who="")
     for line in ("namespace other", "port 8008"):
         assert keys.is_due(store, StorageConfig.parse(f"{text}\t{line}\n"))
+
+
+async def test_a_key_file_survives_code_pages_and_no_break_spaces() -> None:
+    path, secret = "priv/storage/local.pw", 'password=pä\xa0"ss\\\n'
+    await (store := MemoryStore()).write(path, secret)
+    text = await edit_files(store, partial(keys.hand_out, config=StorageConfig.parse(LOCAL)), who="")
+    for saved in (text.encode().decode("cp850"), text.replace("  ", "\xa0 "), text.replace("\n", "\u2028")):
+        assert keys.parse(saved).files[path] == secret
+
+
+async def test_an_interrupted_restore_names_its_missing_guests_and_blames_no_job() -> None:
+    _, waiting = await record.problems(store := await restored(100), Mock())
+    assert waiting.values == {"names": "101"}
+    assert "101" not in str(await FileChecks(store, CLUSTER_FILES).problems_soon("jobs.cfg"))
+    assert len(await record.problems(await restored(100, 101), Mock())) == 1

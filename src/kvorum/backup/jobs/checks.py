@@ -18,6 +18,7 @@ from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, che
 from kvorum.core.plain_text import lines, stripped, visible
 from kvorum.core.sections import Problem, Section
 from kvorum.interface.file_entries import keys_of
+from kvorum.store import restore_marker
 from kvorum.tasks.scheduler import GUARDS
 
 CRON_FILE = "vzdump.cron"
@@ -40,7 +41,8 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
     yield from scripts.problems(job, known)
     for key in ("vmid", "exclude"):  # the job still backs up the other guests
         vmids = filter(str.isdecimal, words(options.get(key, "")))
-        yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
+        if not known.text(restore_marker.RECORD):  # a job keeps the guests that are yet to come back
+            yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
 
 
 def _job_type() -> EntryType:
