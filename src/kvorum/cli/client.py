@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-from kvorum.cli.failures import CallRefused, DaemonSilent
+from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 
 Value: TypeAlias = str | Sequence[str]
 ANSWER_TIMEOUT_S = 300.0
@@ -23,8 +23,14 @@ _PLAIN = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456
 
 
 def quote(text: str) -> str:
-    """Percent-encode a path segment or a form value (RFC 3986)."""
-    return "".join(chr(b) if b in _PLAIN else f"%{b:02X}" for b in text.encode())
+    """Percent-encode a path segment or a form value (RFC 3986). Raises ``CommandFailure``."""
+    try:
+        data = text.encode()
+    except UnicodeEncodeError as error:  # the text may be a password, so it is not shown
+        raise CommandFailure(
+            f"character {error.start + 1} of an argument is not UTF-8; write it in UTF-8"
+        ) from None
+    return "".join(chr(b) if b in _PLAIN else f"%{b:02X}" for b in data)
 
 
 def form(parameters: Mapping[str, Value]) -> str:

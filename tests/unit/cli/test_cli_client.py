@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CallRefused, DaemonSilent
+from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 
 
 def raw_answer(path: Path, answer: bytes, verb: str = "GET", requests: list[bytes] | None = None) -> object:
@@ -109,3 +109,8 @@ def test_quoting_can_be_undone(text: str) -> None:
     text = text.encode("utf-8", "ignore").decode()
     assert unquote(quote(text), errors="strict") == text
     assert not set(quote(text)) & set("/&=+?# ")
+
+
+def test_an_argument_in_another_encoding_gets_a_sentence() -> None:
+    with pytest.raises(CommandFailure, match="character 2 of an argument is not UTF-8"):
+        quote("l\udce4tin")
