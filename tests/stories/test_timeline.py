@@ -158,3 +158,23 @@ async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named
     monkeypatch.setattr(nodes["n1"].service(Storages), "content", hang)
     monkeypatch.setattr(reader, "ANSWER_S", 0.2)
     assert {"storage": "shared", "reason": "silent"} in (await nodes.call("GET", PATH))["unseen"]
+
+
+async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await power(nodes, "start")
+    await nodes.write(100, 1)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "second-node": "n2"})
+    await nodes.write(100, 2)
+    await power(nodes, "stop")
+    (file,) = nodes.root.glob("n1/**/dump/*.vma")
+    file.write_bytes(file.read_bytes()[:-40])
+    (call,) = plan(
+        listed := await nodes.call("GET", PATH),
+        "go-back",
+        {"vmid": "100", "go-back": listed["entries"][0]["id"]},
+    ).calls
+    assert "is incomplete" in (await nodes.wait(await nodes.call(*call))).log
+    assert "restored from n2/local" in await act(nodes, "go-back", "backup")
+    assert nodes.read(100) == 1

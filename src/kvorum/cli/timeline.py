@@ -139,6 +139,9 @@ class _Planner:
         first = f"is {'stopped' if 'snapshot' in entry else 'shut down'} first, and " * runs
         then = "runs" if start == "1" or entry.get("memory") else "is off"
         loss = loss if home else f"It is created again on {self._node}."
+        if len(self._places) > 1:
+            read, other = map(place_name, self._places[:2])
+            loss += f"\nIt is restored from {read}; '--place {other}' takes the other copy."
         return Plan(
             f"Guest {self._vmid} goes back to {self._time}. {loss}\nIt {first}{then} afterwards.", [call]
         )

@@ -128,8 +128,8 @@ class _Backup(Source):
 
 def _without_random_access(volume: str) -> BackupError:
     return BackupError(
-        f"'{volume}' can only be read as a whole, like archives with gzip or lzo and those of Proxmox VE; "
-        "restore it as a new VM instead"
+        f"'{volume}' can only be read as a whole, like archives with gzip or lzo and those of Proxmox VE, "
+        "or its end is missing; restore it as a new VM instead"
     )
 
 

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import time
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.backup.restore.remote import RemoteArchives
+from kvorum.backup.errors import DamagedSource
+from kvorum.backup.restore.remote import RemoteArchive, RemoteArchives
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
 from kvorum.container.inside.backups import is_tar
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.ids import VolumeId
 from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
@@ -21,7 +26,9 @@ from kvorum.operations.rights import Request, check_rights, check_target, kept_f
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.model import Verification
 from kvorum.storage.prune import is_of_container
+from kvorum.storage.roles.backups import Backups
 
 
 class RestoreWork(Restoring):
@@ -50,7 +57,8 @@ class RestoreWork(Restoring):
         if is_tar(options.archive) or is_of_container(options.archive):
             message = f"'{options.archive}' is the backup of a container; restore it with 'pct restore'"
             raise ParameterError({"archive": message})
-        prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
+        async with _noting_damage(ctx, options.archive, archive):
+            prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
         identity = remote.examined.identity if remote else await identity_of_backup(ctx, options)
         if config is None:
             prepared = replace(prepared, identity=identity)
@@ -65,9 +73,29 @@ class RestoreWork(Restoring):
 
         async def run(log: TaskLog) -> None:
             await note_same_macs(ctx, vmid, cards, log)
-            await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
+            async with _noting_damage(ctx, options.archive, archive):
+                await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
 
         return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
+
+
+@contextlib.asynccontextmanager
+async def _noting_damage(ctx: Context, name: str, archive: Archive | RemoteArchive) -> AsyncIterator[None]:
+    """Mark a storage's file that proves damaged, so that the verdict says so and its twin is preferred.
+
+    A repository or another node that stops answering looks like damage, so their backups get no mark.
+    """
+    try:
+        yield
+    except DamagedSource as error:
+        if isinstance(archive, str) and not name.startswith("/"):
+            result = Verification(state="failed", time=int(time.time()), text=str(error))
+            with contextlib.suppress(KvorumError):  # the damage is the error to report
+                storages, volume = ctx.service(Storages), VolumeId.parse(name)
+                storages.volumes.check_unfrozen(volume, "changed")
+                await Backups.of(storages.of(volume)).save_verification(volume, result)
+                storages.volumes.note_changed_backups(volume.storage)
+        raise
 
 
 async def find_archive(ctx: Context, archive: str, parameter: str = "archive") -> Archive:
