@@ -6,7 +6,7 @@ A guest's system derives the names of cards and disks from these addresses, and 
 build the same machine. SO NEVER CHANGE AN ADDRESS, in either layout.
 
 The layout ``pve`` follows the listings that users of Proxmox VE have published, and QEMU's own sample
-q35-emulated.cfg. docs/layout.md says which addresses no listing has confirmed.
+q35-emulated.cfg. docs/reference/moving.md says which addresses no listing has confirmed.
 """
 
 from __future__ import annotations

@@ -33,7 +33,7 @@ _DISKS = ("scsi0", "virtio0", "sata0", "ide0")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
-    """Where an image is published, and how it is checked. docs/vm-images.md explains the fields."""
+    """Where an image is published, and how it is checked. docs/reference/vms.md explains the fields."""
 
     url: str = ""
     list: str = ""
