@@ -49,4 +49,4 @@ def _run(*argv: str, data: bytes = b"", folder: Path | None = None) -> bytes:
 
 if __name__ == "__main__":
     build(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3]))
-    print(f"{sys.argv[1]} is ready. Serve it with any web server; docs/updates.md says how nodes use it.")
+    print(f"{sys.argv[1]} is ready. Serve it with any web server; see docs/reference/updates.md.")

@@ -28,7 +28,7 @@ The package ``kvorum.problems`` publishes the results, and answers ``GET /cluste
 - A check needs no error handling. A check that raises or takes too long becomes an entry itself.
 - Equal entries from several nodes are shown as one entry.
 - An entry that only waits for a node names it in the value ``awaits``. It then belongs to that node's outage.
-- Each code has a row in docs/troubleshooting.md.
+- Each code is in the table of docs/reference/problems.md.
 """
 
 from __future__ import annotations

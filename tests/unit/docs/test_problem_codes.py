@@ -20,7 +20,8 @@ def codes_in_the_source() -> set[str]:
     return codes
 
 
-def test_the_manual_explains_every_code_once() -> None:
-    table = (ROOT / "docs/troubleshooting.md").read_text().partition("| code | meaning |")[2].split("\n\n")[0]
+def test_the_manual_lists_every_code_once() -> None:
+    page = (ROOT / "docs/reference/problems.md").read_text()
+    table = page.partition("| code | meaning |")[2].split("\n\n")[0]
     cells = " ".join(re.findall(r"^\|([^|]*)\|", table, re.M))
     assert sorted(re.findall(r"`([^`]+)`", cells)) == sorted(codes_in_the_source())

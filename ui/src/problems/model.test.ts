@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import manual from "../../../docs/troubleshooting.md?raw";
+import manual from "../../../docs/reference/problems.md?raw";
 import type { Problem } from "../api/problems";
 import { readCluster } from "../tree/model";
 import { placeOf, remedyOf, viewsFor } from "./model";
