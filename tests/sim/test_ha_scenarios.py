@@ -1,8 +1,4 @@
-"""Tests the HA daemons' code in scenarios with small simulated clusters.
-
-The scenarios of ../shared/ha-scenarios.json run too if that file exists. ha_deviations.json lists those whose
-outcome differs on purpose.
-"""
+"""Tests the HA daemons' code in scenarios with small simulated clusters."""
 
 from __future__ import annotations
 

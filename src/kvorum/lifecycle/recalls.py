@@ -1,6 +1,6 @@
 """Keeps another node's guests free of NFS 4 delegations, so that they fail over at once if that node dies.
 
-``storage.delegations`` explains why. A node can't recall its own delegations. So the online nodes that have a
+``images.delegations`` explains why. A node can't recall its own delegations. So the online nodes that have a
 storage form a ring, and each node looks after the guests of the node before it.
 """
 

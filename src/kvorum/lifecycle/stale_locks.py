@@ -1,4 +1,4 @@
-"""Decides when a guest may pass the locks that a dead node has left on its disks (``storage.image_locks``).
+"""Decides when a guest may pass the locks that a dead node has left on its disks (``images.image_locks``).
 
 A file server can't tell whether a lock's holder is dead. Only two things prove it:
 

@@ -1,4 +1,4 @@
-"""Adjusts the balloons of this node's guests to its free memory. ``qemu/balloon.py`` decides the sizes."""
+"""Adjusts the guests' balloons to the node's free memory. ``vm.machine.balloon`` decides the sizes."""
 
 from __future__ import annotations
 

@@ -5,5 +5,5 @@
 
 ``mappings`` reads the cluster's names for devices, ``sysfs`` talks to the kernel, ``host_use`` finds what the
 node itself needs, and ``host_devices`` decides. ``claims`` has the PCI devices of running guests, and
-``reservations`` those that stay with vfio-pci afterwards. QEMU's side is in ``qemu/devices``.
+``reservations`` those that stay with vfio-pci afterwards. QEMU's side is in ``vm/machine/devices``.
 """
