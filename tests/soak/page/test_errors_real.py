@@ -97,6 +97,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     cluster.run(nodes.manage(100))
     warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")
     visit(german, "100/replication")
+    german.reload()  # without events, the page would learn of HA only at its next poll
     main.get_by_role("button", name="Replikation nach n2 deaktivieren").click()
     says(dialog, "HA braucht dieses Replikat")
     dialog.get_by_role("button", name="Deaktivieren").click()
