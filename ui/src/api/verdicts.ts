@@ -3,25 +3,32 @@
 import { useQuery } from "@tanstack/react-query";
 import type { Item, Row } from "./answers";
 import { call } from "./client";
+import { pollMs } from "./feed";
 import { outdate } from "./live";
+import { useFeed } from "./stream";
 
 const PATH = "/kvorum/cluster/protection";
 const POLL_MS = 3000;
 /** A longer list is polled less often. */
 const MANY = 200;
 const MANY_POLL_MS = 15_000;
+const OVERVIEW_POLL_MS = 20_000;
 
 export type Verdict = Row<typeof PATH>;
 export type Finding = Item<Verdict["backup"]>;
 export type Level = Finding["level"];
 
 /** Returns the verdicts of all guests that the user may audit, or of one guest. */
-export const useVerdicts = (vmid?: number) =>
+export const useVerdicts = (vmid?: number, intervalMs?: number) =>
   useQuery({
     queryKey: ["verdicts", vmid],
     queryFn: () => call("GET", PATH, { vmid }),
-    refetchInterval: ({ state }) => ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
+    refetchInterval: ({ state }) => intervalMs ?? ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
   });
+
+/** The overview stays open all day, so it polls seldom while events report the failure of a node. */
+export const useOverviewVerdicts = () =>
+  useVerdicts(undefined, useFeed(pollMs) === false ? OVERVIEW_POLL_MS : undefined);
 
 /** Says whether a guest needs HA, or a backup. */
 export async function setNeed(vmid: number, need: "ha" | "backup", isNeeded: boolean): Promise<void> {

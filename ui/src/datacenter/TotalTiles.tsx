@@ -1,7 +1,7 @@
 /** The tiles of the overview. Each tile has one total, and leads to its details. */
 
 import type { ReactNode } from "react";
-import { useVerdicts } from "../api/verdicts";
+import { useOverviewVerdicts } from "../api/verdicts";
 import { useLanguage } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Usage } from "../shell/parts";
@@ -14,7 +14,7 @@ export function TotalTiles({ cluster }: { cluster: Cluster }) {
   const { t } = useLanguage();
   const { guests, nodes } = totalsOf(cluster);
   const quorum = useCurrentQuorum();
-  const { data, error } = useVerdicts();
+  const { data, error } = useOverviewVerdicts();
   const safe = data && !error ? protectionOf(data) : undefined;
   const states = countedGuests(cluster).map(shownState);
   const down = states.filter((state) => state === "crashed" || state === "unknown").length;
