@@ -9,14 +9,14 @@ from __future__ import annotations
 import base64
 import logging
 
-from kvorum.core import clock
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import Reconciler
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.guests.registry import owners
 from kvorum.interface import Peers
 from kvorum.node.history.recorder import Recorder
 from kvorum.storage import identities
 from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -29,30 +29,41 @@ class Handover:
 
     def __init__(self, store: Store, recorder: Recorder, peers: Peers) -> None:
         self._store, self._recorder, self._peers = store, recorder, peers
-        self._retry_at: dict[str, float] = {}
         self.reconciler = Reconciler(
-            "histories of departed guests", self.send, on=[recorder.departures.watch]
+            "histories of departed guests", self._step, on=[recorder.departures.watch]
         )
 
-    async def send(self) -> None:
-        """Send what can be sent now. A node with Kvorum 0.4 refuses, and gets it after its upgrade."""
+    async def _step(self) -> float | None:
         store, recorder = self._store, self._recorder
-        if not (departed := recorder.departed()) or not store.membership.quorate:
-            return
+        if not recorder.departed():
+            return None
+        # A guest's move and a node's upgrade both change a file of that node.
+        events = [recorder.departures.watch, store.watch_membership, store.on_files("nodes/")]
+        await until(lambda: not recorder.departed() or bool(self._due()), on=events)
+        return 0.0 if await self.send() else RETRY_S
+
+    def _due(self) -> dict[str, str | None]:
+        """Returns the departed guests whose node can take a history now. A removed one has no node."""
+        store = self._store
+        if not store.membership.quorate:
+            return {}
+        ready = {None, *store.membership.online} - {store.node, *node_versions(store).too_old("0.5")}
         nodes = owners(store.guests())
-        for vmid in departed:
-            if (node := nodes.get(int(vmid))) is None:
-                recorder.mark_sent(vmid)
-            elif self._may_call(node):
+        return {vmid: node for vmid in self._recorder.departed() if (node := nodes.get(int(vmid))) in ready}
+
+    async def send(self) -> bool:
+        """Send what can be sent now. Returns whether no call has failed."""
+        failed = set[str]()
+        for vmid, node in self._due().items():
+            if node is None:
+                self._recorder.mark_sent(vmid)
+            elif node not in failed:
                 try:
                     await self._send(vmid, node)
                 except KvorumError as error:
                     log.debug("node '%s' has not taken the history of guest %s: %s", node, vmid, error)
-                    self._retry_at[node] = clock.now() + RETRY_S
-
-    def _may_call(self, node: str) -> bool:
-        is_due = node not in self._retry_at or self._retry_at[node] <= clock.now()
-        return is_due and node != self._store.node and self._store.membership.is_online(node)
+                    failed.add(node)
+        return not failed
 
     async def _send(self, vmid: str, node: str) -> None:
         identity = identities.token_of(self._store, int(vmid))

@@ -62,8 +62,9 @@ class Recorder:
         """The guests in the last sample."""
         self._unsent: set[str] = set()
         """The guests of which this node may have values that no other node has."""
+        self._announced: set[str] = set()
         self.departures = Signal()
-        """Fires after each sample while ``departed`` is not empty."""
+        """Fires after a sample that finds ``departed`` changed."""
         self.reconciler = Reconciler(
             "history", self._step, every_s=TICK_S, while_=lambda: pause_s(self._cost_s) == TICK_S
         )
@@ -96,7 +97,8 @@ class Recorder:
         self._unsent |= self._present
         await self._discard_earlier(self._present)
         await self._in_thread(self._run_logging_errors, lambda: self._write(timestamp, samples))
-        if self.departed():
+        if (departed := set(self.departed())) != self._announced:
+            self._announced = departed
             self.departures.notify()
         lines = [
             line(schema.name, name, timestamp, sample, schema.columns) for schema, name, sample in samples
@@ -139,6 +141,7 @@ class Recorder:
     def mark_sent(self, vmid: str) -> None:
         """Take a guest out of ``departed``."""
         self._unsent.discard(vmid)
+        self._announced.discard(vmid)
 
     async def export(self, vmid: str) -> bytes:
         """Returns a guest's history for ``merge``. It is empty if there is none."""
