@@ -89,6 +89,28 @@ def add(page: Page, panel: str, **fields: str) -> None:
     finish(page, "Add")
 
 
+def test_a_kernel_that_cannot_filter_leaves_each_switch_as_it_was(
+    root: Page, cluster: ServedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def switches() -> list[object]:
+        places = (CLUSTER, "/nodes/n1/firewall", "/nodes/n2/firewall", "/nodes/n2/qemu/100/firewall")
+        rows = [cluster.run(cluster.nodes.call("GET", f"{each}/options")) | {"digest": ""} for each in places]
+        return [*rows, cluster.nodes.config(100).settings["net0"]]
+
+    monkeypatch.setattr(
+        "kvorum.firewall.methods.in_force._card",
+        lambda _, port: {"key": port.key, "filter": "no-kernel" if port.has_firewall else "off"},
+    )
+    cluster.run(cluster.nodes.call("PUT", "/nodes/n1/firewall/options", {"enable": 1}))
+    before = switches()
+    visit(root, "100/firewall")
+    root.get_by_role("button", name="Turn on").click()
+    press(root, "Turn on")
+    says(root.get_by_role("dialog"), "kernel can't filter net0")
+    assert switches() == before
+    cluster.run(cluster.nodes.call("PUT", "/nodes/n1/firewall/options", {"delete": "enable"}))
+
+
 def test_one_switch_filters_a_guest_and_nothing_else(root: Page, cluster: ServedCluster) -> None:
     cluster.run(cluster.nodes.create(101, "n1"))
     write(cluster, "101", "[OPTIONS]\nenable: 1\n")
