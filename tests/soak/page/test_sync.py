@@ -44,9 +44,21 @@ def test_choosing_the_mode_offers_a_migration_and_leaves_no_warning(page: Page, 
     page.get_by_label("Mode", exact=True).select_option("sync")
     expect(page.get_by_role("dialog")).to_contain_text("Until then, the job protects it asynchronously")
     page.get_by_label("Migrate now").check()
-    press(page, "Add")
-    expect(page.get_by_role("radio", name="pve2")).to_be_checked()
+    with page.expect_request(lambda sent: sent.method == "POST" and sent.url.endswith("/migrate")) as request:
+        press(page, "Add")
+    assert request.value.post_data == "target=pve2&online=1&with-local-disks=1"
+    expect(page.get_by_role("dialog")).to_have_count(0)
     expect(page.locator(".kv-warnings")).to_have_count(0)
+
+
+def test_an_obstacle_to_that_migration_opens_its_dialog(page: Page, server: Any) -> None:
+    server.world.guests[100]["findings"] = {"not_allowed_nodes": {"pve2": {}}}
+    visit(page, "100/replication")
+    page.get_by_role("button", name="Add").click()
+    page.get_by_label("Mode", exact=True).select_option("sync")
+    page.get_by_label("Migrate now").check()
+    press(page, "Add")
+    expect(page.get_by_role("radio", name="pve2")).to_be_disabled()
 
 
 def test_protecting_a_vm_offers_the_mode_and_does_not_hide_a_missing_restart(page: Page, server: Any) -> None:

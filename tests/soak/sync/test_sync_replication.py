@@ -190,6 +190,17 @@ async def test_a_failover_takes_no_restore_point_for_a_replica_that_has_lost_its
     assert not cluster.runs_on(100)
 
 
+async def test_a_migration_just_after_choosing_the_mode_asks_for_no_migration(world: World) -> None:
+    await world.create()
+    await world.operate("POST", "status/start")
+    await world.add_job()
+    cluster, options = world.cluster, {"target": "n2", "online": 1, "with-local-disks": 1}
+    await cluster.wait(upid := await cluster.call("POST", f"{cluster.vm(100)}/migrate", options))
+    log = str(await cluster.call("GET", f"/nodes/n1/tasks/{upid}/log", {"limit": 500}))
+    assert "TASK OK" in log and "migrate it" not in log
+    await world.in_sync()
+
+
 async def test_a_guest_that_needs_a_restart_is_alone_during_its_first_run(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

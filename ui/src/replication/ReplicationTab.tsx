@@ -2,7 +2,10 @@
 
 import { useState } from "react";
 import { Button, Checkbox } from "@patternfly/react-core";
+import { migrate } from "../api/actions";
+import { call } from "../api/client";
 import { useDigest } from "../api/digest";
+import { guestPath } from "../api/paths";
 import {
   addJob,
   changeJob,
@@ -17,6 +20,7 @@ import { acceptGaps } from "../api/warnings";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { bindMounts } from "../guest/mounts";
 import type { Refusal } from "../guest/refusal";
+import { cautionsAt } from "../i18n/findings";
 import { forPage } from "../i18n/serverText";
 import { useLanguage, useText } from "../i18n/text";
 import { duration } from "../i18n/units";
@@ -29,6 +33,7 @@ import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
+import { useTaskFocus } from "../tasks/focus";
 import { isVm, isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { KeptReplicas } from "./KeptReplicas";
 import { ModeField, type Mode } from "./ModeField";
@@ -44,15 +49,24 @@ interface Props {
 }
 
 export default function ReplicationTab({ guest, cluster, refusal }: Props) {
-  const t = useText();
+  const { t, language } = useLanguage();
   const jobs = useReplication(guest.node, guest.vmid);
   const [adding, setAdding] = useState(false);
   const [editedJob, setEditedJob] = useState<ReplicationRow>();
   const [jobToRemove, setJobToRemove] = useState<ReplicationRow>();
   const [jobToDisable, setJobToDisable] = useState<ReplicationRow>();
   const [migrateTo, setMigrateTo] = useState<string>();
-  const onMigrate = refusal("VM.Migrate") === undefined ? setMigrateTo : undefined;
   const { failure, attempt } = useAttempt();
+  const { follow } = useTaskFocus();
+  const migrateNow = (target: string) =>
+    void attempt(async () => {
+      const check = await call("GET", `${guestPath(guest)}/migrate`);
+      // Only an obstacle or a warning needs the migration's own dialog.
+      if (check.not_allowed_nodes[target] || cautionsAt(target, check, language).length > 0)
+        setMigrateTo(target);
+      else follow(await migrate(guest, { target, online: true, withLocalDisks: true }));
+    });
+  const onMigrate = refusal("VM.Migrate") === undefined ? migrateNow : undefined;
   const refused = refusal("VM.Replicate");
   // Only the guest's node knows the states of its jobs, so its last answer says nothing about the present.
   if (isOffline(cluster, guest.node))
@@ -262,7 +276,7 @@ function JobDialog({
   cluster: Cluster;
   jobs: readonly ReplicationRow[];
   job?: ReplicationRow;
-  /** Offers a migration to a node. It is undefined if the user may not migrate the guest. */
+  /** Migrates to a node. It is undefined if the user may not migrate the guest. */
   onMigrate: ((target: string) => void) | undefined;
   onClose: () => void;
 }) {

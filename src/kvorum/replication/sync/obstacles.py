@@ -13,6 +13,9 @@ from kvorum.guests.gate import Operation
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
+NOT_IN_SYNC = "is not in sync, because"
+"""Leads to the obstacle in a run's log."""
+
 
 def in_cluster(store: Store, source: str, target: str) -> str:
     """Returns why two nodes of this cluster can't keep a replica in sync, as a clause, or ""."""

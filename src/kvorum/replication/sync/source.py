@@ -334,7 +334,7 @@ class Sessions(Participant):
             return
         followed.obstacle, followed.foreseen = await self.guest_obstacle(job.vmid), ""
         if reason := self._why_alone(job, followed):
-            log.line(f"VM {job.vmid} is not in sync, because {reason}")
+            log.line(f"VM {job.vmid} {obstacles.NOT_IN_SYNC} {reason}")
         elif session.leaves == leaves:
             await session.join(base)
             if session.is_in_sync:

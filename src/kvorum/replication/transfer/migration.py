@@ -33,7 +33,7 @@ from kvorum.replication.copies.point_snapshots import across_migration
 from kvorum.replication.copies.record import Promotion
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.jobs.config import Job, jobs, sync_job
-from kvorum.replication.sync.obstacles import session_keys
+from kvorum.replication.sync.obstacles import NOT_IN_SYNC, session_keys
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.contents import read_shared_storages
@@ -90,7 +90,7 @@ class ReplicaCopies(Copies):
         await self._settle(vmid)
         try:
             if not (self._standing(vmid) or job.disabled):  # as after the target's reboot
-                await self._run(job.id, log.line, extra=job.points > 1)
+                await self._replicate(job, log)
             replica = await self._replica(job) if self._standing(vmid) else None
         except KvorumError as error:
             raise LeavesSync(f"its replication has failed: {error}") from error
@@ -125,10 +125,17 @@ class ReplicaCopies(Copies):
         wanted = (job for job in jobs(self._manager.store).values() if not job.removing)
         return next((job for job in wanted if (job.vmid, job.target) == (vmid, target)), None)
 
+    async def _replicate(self, job: Job, log: TaskLog) -> None:
+        def show(line: str) -> None:
+            if NOT_IN_SYNC not in line:  # that is about the QEMU which the migration replaces
+                log.line(line)
+
+        await self._run(job.id, show, extra=job.points > 1)
+
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
         uses = self._manager.gate.use_count(job.vmid)
         async with reporting(lambda: self._sender.progress[job.id], log):
-            await self._run(job.id, log.line, extra=job.points > 1)
+            await self._replicate(job, log)
         replica = await self._replica(job)
         if replica is None or (point := replica.newest) is None:
             return None
