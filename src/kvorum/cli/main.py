@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import stat
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -299,6 +300,8 @@ class _Run:
         if not presentation.quiet:
             from kvorum.cli.output import render, result_warnings
 
+            if entry.method.path == "/kvorum/cluster/settings/key":
+                _make_output_private()
             encoding = (sys.stdout.encoding or "").lower().replace("-", "")
             print(render(entry, answer, presentation._replace(box=encoding == "utf8")), end="", flush=True)
             for warning in result_warnings(entry, answer):
@@ -306,6 +309,17 @@ class _Run:
             for warning in client.warnings:
                 print(f"WARN: {warning}", file=sys.stderr)
         return 0
+
+
+def _make_output_private() -> None:
+    """If the output goes to a regular file, let only its owner read it."""
+    try:
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fchmod(sys.stdout.fileno(), 0o600)
+    except io.UnsupportedOperation:
+        pass  # the output is no file
+    except OSError as error:  # such as on a USB stick with FAT
+        print(f"WARN: can't make the file private ({error.strerror}); keep it from others", file=sys.stderr)
 
 
 def fill(

@@ -8,7 +8,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.lifecycle.stray_qemus import read_strays
 from kvorum.node import datacenter, resources
 from kvorum.storage import stray_ids
-from kvorum.store import Store
+from kvorum.store import Store, restore_marker
 
 
 def of_guests(store: Store) -> set[int]:
@@ -20,7 +20,7 @@ def of_guests(store: Store) -> set[int]:
 def lowest(store: Store, taken: Collection[int] = ()) -> int:
     """Returns the lowest id of the range 'next-id' without a guest or volumes. Raises ``ParameterError``."""
     file = store.read(datacenter.FILE)
-    used = {*of_guests(store), *stray_ids.read(store), *taken}
+    used = {*of_guests(store), *stray_ids.read(store), *restore_marker.waiting_guests(store), *taken}
     free = resources.next_id(used, *datacenter.next_ids(file.text if file else ""))
     if free is None:
         raise ParameterError(

@@ -224,11 +224,25 @@ def is_back(edit: Edit, vmid: int) -> bool:
     return is_whole and identities.token_of(edit.store, vmid) == former_identity(edit, vmid)
 
 
-def arrive(edit: Edit, with_disks: Collection[int] = ()) -> None:
-    """Add the guests whose disks have survived. They and the restored ones get their permissions back."""
+def awaits_conversion(edit: Edit, vmid: int, guest: Guest) -> bool:
+    """Returns whether a former template is an ordinary guest now, as it is just after its restore."""
+    if (file := identities.configuration(edit.store, vmid)) is None:
+        return False
+    return former_config(edit, vmid, guest).template and not parse_config(vmid, file.text, file.path).template
+
+
+def arrive(edit: Edit, with_disks: Collection[int] = (), *, unconverted: bool = False) -> None:
+    """Add the guests whose disks have survived. They and the restored ones get their permissions back.
+
+    A restored template waits until it is a template again, unless ``unconverted`` is set.
+    """
     record = unfinished(edit)
     adopted = record.guests.keys() & {*with_disks} - owners(edit.store.guests()).keys()
-    here = adopted | {vmid for vmid in record.guests if is_back(edit, vmid)}
+    here = adopted | {
+        vmid
+        for vmid, guest in record.guests.items()
+        if is_back(edit, vmid) and (unconverted or not awaits_conversion(edit, vmid, guest))
+    }
     for vmid in here:
         if vmid in adopted:
             config = former_config(edit, vmid, record.guests[vmid])
@@ -264,7 +278,7 @@ def _return_rights(edit: Edit, vmids: set[int]) -> None:
 
 def release(edit: Edit, files: ClusterFiles, *, forget: bool) -> Plan:
     """End the pause, and add the entries whose guests and nodes are back. ``forget`` gives up the others."""
-    arrive(edit)
+    arrive(edit, unconverted=forget)
     record, plan, nodes = unfinished(edit), new_plan(), edit.store.membership.nodes
     if edit.exists(PAUSED):
         edit.delete(PAUSED)

@@ -21,6 +21,7 @@ from kvorum.core.intents import read_all
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import detail, result
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.registry import owners
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import Context, Peers, TaskLog
@@ -94,6 +95,7 @@ class Restore:
         self._opened: Opened | None = None
         self._ways: dict[int, Way] = {}
         self._configs: dict[int, GuestConfig] = {}
+        self._unconverted: set[int] = set()
         self.lines: list[str] = []
         """The plan."""
 
@@ -153,6 +155,10 @@ class Restore:
         for vmid, guest in sorted(lost.items()):
             self._configs[vmid] = config = adoption.former_config(edit, vmid, guest)
             if adoption.is_back(edit, vmid):
+                if adoption.awaits_conversion(edit, vmid, guest):
+                    self._ways[vmid] = Way()
+                    self._unconverted.add(vmid)
+                    plan.add(Part.ADOPTED, "restored guests that become templates again", vmid)
                 continue
             identity, is_home = adoption.former_identity(edit, vmid), guest.primary == old
             way = ways.choose(config, identity, found, is_home=is_home, storage=self._wishes.storage)
@@ -194,6 +200,8 @@ class Restore:
             try:
                 if way.backup is not None:
                     await self._restore_guest(self._configs[vmid], way.backup.volid, log)
+                elif vmid in self._unconverted:
+                    await self._finish_guest(self._configs[vmid], log)
                 elif way.obstacle and not self._wishes.own_guests:
                     log.warn(f"{self._configs[vmid].label} waits, because {way.obstacle}")
             except KvorumError as error:
@@ -211,7 +219,9 @@ class Restore:
 
     def _commit(self, edit: Edit) -> None:
         old = self._settle(Plan(), edit)
-        adopted = {id for id, way in self._ways.items() if not (way.backup or way.obstacle)}
+        adopted = {
+            id for id, way in self._ways.items() if not (way.backup or way.obstacle)
+        } - self._unconverted
         adoption.arrive(edit, adopted)
         path = RESTORED.format(node=self._store.node)
         earlier = (name for name in edit.text(path).split()[1:] if owner(VolumeId.parse(name)) not in adopted)
@@ -257,9 +267,13 @@ class Restore:
         )
         storage = {"storage": self._wishes.storage} if self._wishes.storage else {}
         await self._call(path, {"vmid": config.vmid, **source, **storage}, log)
-        await edit_files(self._store, adoption.arrive, who=self._ctx.identity.name)
+        await self._finish_guest(config, log)
+
+    async def _finish_guest(self, config: GuestConfig, log: TaskLog) -> None:
         if config.template:
-            await self._call(f"{path}/{config.vmid}/template", {}, log)
+            node = owners(self._store.guests()).get(config.vmid, self._store.node)
+            await self._call(f"/nodes/{node}/{config.type.api}/{config.vmid}/template", {}, log)
+        await edit_files(self._store, adoption.arrive, who=self._ctx.identity.name)
 
     async def _call(self, path: str, parameters: Mapping[str, object], log: TaskLog) -> None:
         """Call a method as the user would, and follow its task."""

@@ -21,9 +21,9 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.moving.before_move import System
-from kvorum.settings import members, record, shelves
+from kvorum.settings import members, record, restoring, shelves
 from kvorum.storage import Storages
-from kvorum.store import Member, Membership
+from kvorum.store import Member, Membership, restore_marker
 from kvorum.tasks import TaskRunner
 
 PATH, VZDUMP = "/kvorum/cluster/settings", "/nodes/n1/vzdump"
@@ -227,3 +227,25 @@ async def test_the_plan_has_doubts_and_a_waiting_guest_loses_nothing(three_nodes
         await new.run("POST", f"{PATH}/release")
         await new.run("POST", VZDUMP, job)
         assert archive.name in str(await new.call("GET", PATH))
+
+
+async def test_a_further_run_finishes_a_template_and_a_waiting_id_is_not_offered(
+    three_nodes: ThreeNodes,
+) -> None:
+    old = three_nodes
+    for vmid in (100, 101):
+        await old.create(vmid, "n2", scsi0="local:0.001")
+    await old.run("POST", f"{old.vm(100)}/template")
+    await old.run("POST", "/nodes/n2/vzdump", {"vmid": "100", "settings": 1, "storage": "shared"})
+    request = {"keyfile": await old.call("POST", f"{PATH}/key"), "yes": 1}
+    async with fresh_after(old) as new:
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(TaskFailed, match="not back: 100"):
+            patch.setattr(restoring.Restore, "_finish_guest", AsyncMock(side_effect=KvorumError("cut off")))
+            await new.run("POST", f"{PATH}/restore", request)
+        await new.run("POST", f"{PATH}/release")
+        assert not new.config(100).template
+        await new.run("POST", f"{PATH}/restore", request)
+        assert new.config(100).template and restore_marker.waiting_guests(new.store) == {101}
+        assert await new.call("GET", "/cluster/nextid") == "102"
+        await new.run("POST", f"{PATH}/release", {"forget": 1})
+        assert await new.call("GET", "/cluster/nextid") == "101"

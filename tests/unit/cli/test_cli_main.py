@@ -157,3 +157,16 @@ def test_the_report_is_printed_as_it_is(api, capsys) -> None:
     api.answer(f"GET /nodes/{local_node()}/report", "==== time ====\nnow")
     assert main("pvereport", []) == 0
     assert capsys.readouterr().out == "==== time ====\nnow\n"
+
+
+@pytest.mark.parametrize(("make", "mode"), [(Path.touch, 0o600), (os.mkfifo, 0o644)])
+def test_only_a_regular_key_file_becomes_private(api, tmp_path: Path, monkeypatch, make, mode: int) -> None:
+    monkeypatch.undo()
+    monkeypatch.setenv("KVORUM_ROOT", str(api.socket.parent.parent))
+    api.answer("POST /kvorum/cluster/settings/key", "secret")
+    make(path := tmp_path / "key")
+    path.chmod(0o644)
+    with os.fdopen(os.open(path, os.O_RDWR), "w") as file, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", file)
+        assert main("pvecm", ["settings", "key"]) == 0
+    assert path.stat().st_mode & 0o777 == mode

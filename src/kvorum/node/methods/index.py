@@ -70,11 +70,12 @@ async def cluster_resources(
     return Encoded.rows(rows)
 
 
-@method("GET", "/cluster/nextid", permission=LoggedIn())
+@method("GET", "/cluster/nextid", permission=LoggedIn(), protected=True)
 async def cluster_nextid(ctx: Context, p: NextId) -> str:
     """Get the lowest free VMID in the cluster's 'next-id' range, or check a given VMID.
 
     An id is not free if a VM or a container has it, or if an online node sees volumes with that id.
+    The search also skips guests that wait for the cluster's restore.
     The VMID is not reserved, so another caller may take it first.
     """
     if p.vmid is None:
