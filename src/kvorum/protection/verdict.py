@@ -60,6 +60,7 @@ class Code(StrEnum):
     BACKUP_FAILED = "backup-failed"
     BACKUP_UNKNOWN = "backup-unknown"
     BACKUP_BESIDE_DISK = "backup-beside-disk"
+    BACKUP_SECOND_OFFLINE = "backup-second-offline"
     BACKUP_ON_NODE = "backup-on-node"
     BACKUP_LEAVES_OUT = "backup-leaves-out"
     BACKUP_LACKS = "backup-lacks"
@@ -123,6 +124,8 @@ class Job(NamedTuple):
     runs_here: bool = True
     """Whether the job runs on the guest's node."""
     has_folder: bool = False
+    second_storage: str = ""
+    second_node: str = ""
 
 
 class Ha(NamedTuple):
@@ -329,7 +332,9 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     storages = facts.layout.storages
     with_disks = {place for place in places if stock.shares_device(place, storages)}
     apart = [place for place in places if place not in with_disks or place.node not in ("", facts.node)]
-    if not apart:
+    if not apart and (away := _offline_place(facts, stock)):
+        yield Statement(Code.BACKUP_SECOND_OFFLINE, Level.GAP, storage=away.storage, node=away.node or None)
+    elif not apart:
         cause = None if places[0].storage in storages else "device"
         yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage, cause=cause)
     elif storages - stock.shared and all(place.node == facts.node for place in apart):
@@ -337,6 +342,22 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     # Any other local storage may be a USB disk.
     elif all(place.node and (place in with_disks or place.storage == "local") for place in apart):
         yield Statement(Code.BACKUP_IN_CLUSTER, Level.NOTE)
+
+
+def _offline_place(facts: Facts, stock: Stock) -> Place | None:
+    """Returns one of a job's two places that is out of reach. After a failover, that is the first one."""
+    writer = facts.record.node or facts.node
+    for job in (each for each in facts.jobs if each.second_storage or each.second_node):
+        storage, node = job.second_storage or job.storage, writer
+        if job.second_node:
+            from kvorum.backup.twins.places import other_node  # loaded only where it is used
+
+            holders = {each.node for each in (*stock.listed_at, *stock.silent) if each.storage == storage}
+            node = other_node(writer, job.second_node, holders, holders)
+        for place in (stock.place(job.storage, writer), stock.place(storage, node)):
+            if stock.silent.get(place) in (Silence.OFFLINE, Silence.UNREACHABLE):
+                return place
+    return None
 
 
 def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:

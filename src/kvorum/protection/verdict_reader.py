@@ -161,9 +161,10 @@ class Verdicts:
             with contextlib.suppress(ValueError):  # a job without a valid schedule never runs
                 event, has_folder = CalendarEvent.parse(options.get("schedule", "")), "dumpdir" in options
                 storage = "" if has_folder else options.get("storage", "")
+                second = options.get("second-storage", ""), options.get("second-node", "")
                 for vmid in coverage.covered([section], owner_of, user_cfg):
                     runs_here = options.get("node") in (None, owner_of.get(vmid))
-                    jobs.setdefault(vmid, []).append(Job(event, storage, runs_here, has_folder))
+                    jobs.setdefault(vmid, []).append(Job(event, storage, runs_here, has_folder, *second))
         return jobs
 
     def _read_stock(self) -> Stock:

@@ -19,6 +19,7 @@ SENTENCES = {
     "backup-failed": "the last one failed at {time}",
     "backup-unknown": "can't be checked[ on {storage}][ of {node}] ({cause})",
     "backup-beside-disk": "on the same {cause} as the disks",
+    "backup-second-offline": "its other place is offline[: {storage}][ on {node}]",
     "backup-on-node": "on the same node as the disks",
     "backup-leaves-out": "leaves out {names}",
     "backup-lacks": "the newest lacks {names}",

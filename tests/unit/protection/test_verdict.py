@@ -22,7 +22,7 @@ from kvorum.protection.backup_lists import BackupList, Entry, Nodes, Stock, owne
 from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
-from kvorum.protection.wording import SENTENCES, brief
+from kvorum.protection.wording import SENTENCES, brief, sentence
 from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.storage import StorageConfig, Volume
@@ -312,3 +312,20 @@ def test_a_backup_lacks_a_disk_that_was_replaced_after_it() -> None:
 def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
     found = verdict(stock({"n1/local": [BACKUP], "n2/local": [older(0, unreadable=True)]}))
     assert found.backup[1].code is Code.BACKUP_BESIDE_DISK
+
+
+@pytest.mark.parametrize(
+    ("second", "writer", "fault", "words"),
+    [
+        ({"second_node": "auto"}, "n1", {"offline": "n2"}, "its other place is offline: local on n2"),
+        ({"second_node": "n1"}, "n3", {"offline": "n3"}, "its other place is offline: local on n3"),
+        ({"second_storage": "nas"}, "n1", {"dead": "nas"}, "its other place is offline: nas"),
+        ({"second_node": "n2"}, "n1", {"offline": "n3"}, "on the same storage as the disks"),
+        ({}, "n1", {"offline": "n2"}, "on the same storage as the disks"),
+    ],
+)
+def test_a_second_place_that_is_offline_is_named(second: Any, writer: str, fault: Any, words: str) -> None:
+    job, record = NIGHTLY._replace(storage="local", **second), BackupState(1, LAST, 0, LAST, "local", writer)
+    _, risk = verdict(stock({"n1/local": [BACKUP]}, **fault), jobs=[job], record=record).backup
+    assert sentence({key: value for key, value in msgspec.to_builtins(risk).items() if value}) == words
+    assert risk.level is Level.GAP

@@ -1575,7 +1575,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1609,7 +1609,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1643,7 +1643,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1685,7 +1685,7 @@ export interface Answers {
       type: "qemu" | "lxc";
       level: "fine" | "note" | "unknown" | "gap" | "broken";
       backup: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1697,7 +1697,7 @@ export interface Answers {
         places?: Array<string>;
       }>;
       test?: {
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1709,7 +1709,7 @@ export interface Answers {
         places?: Array<string>;
       };
       replica: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1721,7 +1721,7 @@ export interface Answers {
         places?: Array<string>;
       }>;
       ha: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;

@@ -24,6 +24,8 @@ export const deVerdict: VerdictText = {
       `unbekannt${storage && ` auf ${storage}`}${node && ` (${node})`}: ${cause}`,
     "backup-beside-disk": ({ cause }) =>
       `auf demselben ${cause ? "Datenträger" : "Storage"} wie die Festplatten`,
+    "backup-second-offline": ({ storage, node }) =>
+      `der andere Ort ist offline${storage && `: ${storage}`}${node && ` auf ${node}`}`,
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,

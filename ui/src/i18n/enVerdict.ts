@@ -27,6 +27,8 @@ const findings: Record<Finding["code"], (values: Values) => string> = {
   "backup-unknown": ({ storage, node, cause }) =>
     `unknown${storage && ` on ${storage}`}${node && ` (${node})`}: ${cause}`,
   "backup-beside-disk": ({ cause }) => `on the same ${cause ? "device" : "storage"} as the disks`,
+  "backup-second-offline": ({ storage, node }) =>
+    `its other place is offline${storage && `: ${storage}`}${node && ` on ${node}`}`,
   "backup-on-node": () => "on the same node as the disks",
   "backup-leaves-out": ({ names }) => `leaves out ${names}`,
   "backup-lacks": ({ names }) => `the newest lacks ${names}`,

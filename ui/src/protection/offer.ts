@@ -9,6 +9,7 @@ type Findings = readonly Pick<Finding, "code" | "level">[];
 const WAITING = new Set<Finding["code"]>([
   "backup-unknown",
   "backup-beside-disk",
+  "backup-second-offline",
   "backup-on-node",
   "replica-offline",
   "ha-stays-off",
