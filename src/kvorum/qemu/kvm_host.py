@@ -35,8 +35,8 @@ def processor_obstacle() -> Finding | None:
     if not flags & _MODULE_OF_FLAG.keys():
         return Finding(
             "not-nested" if "hypervisor" in flags else "firmware",
-            "the processor offers no hardware virtualization (neither vmx nor svm)",
-            "enable nested virtualization on the host, because this node is itself a VM"
+            "the processor offers no virtualization",
+            "enable nested virtualization on the node's host"
             if "hypervisor" in flags
             else "enable VT-x or AMD-V (SVM) in the server's firmware",
         )

@@ -275,3 +275,24 @@ def test_a_failed_rescue_is_red_and_can_be_tried_again(page: Page, server: Any) 
     expect(page.locator("dd.kv-bad")).to_have_text("CT 200 could not start on pve. HA has given up.")
     with page.expect_request("**/102/status/start"):
         banner.get_by_role("button", name="Try again").click()
+
+
+def test_the_banner_does_not_repeat_the_list_of_problems(page: Page, server: Any) -> None:
+    server.world.ha.resources = {"vm:102": {"state": "error"}}
+    server.world.online.discard("pve3")
+    server.world.problems = [
+        problem("ha-error", "guest/102", "", vmid=102, cause="start", reason="its hook failed"),
+        problem("no-kvm", "node/pve", "", "warning", node="pve", cause="not-nested"),
+    ]
+    rescues = [{"vmid": vmid, "source": "pve3", "node": "pve2", "lost": 0} for vmid in (102, 110)]
+    page.route("**/cluster/rescues", lambda route: route.fulfill(json={"data": rescues}))
+    page.reload()
+    main, banner = page.get_by_role("main"), page.locator(".kv-outages")
+    expect(banner).to_contain_text("110 build runs on pve2 again")
+    expect(banner).to_contain_text("Guests of pve3")
+    for text in ("pve3 is offline", "could not start", "try again", "Without KVM, VMs on pve"):
+        expect(main.get_by_text(text)).to_have_count(1)
+    for route in ("102", "102/hardware"):
+        visit(page, route)
+        expect(banner).to_contain_text("pve3 is offline")
+        expect(main.get_by_role("button", name="Try again")).to_have_count(1)

@@ -195,7 +195,8 @@ def test_three_standalone_nodes_become_a_cluster_whose_vm_survives_its_node(
 
         for section in SECTIONS:
             open_section(page, section)
-            expect(banner).to_contain_text(f"Node {lost} is offline")
+            teller = page.get_by_role("region", name="Problems") if section == "Overview" else banner
+            expect(teller).to_contain_text(f"Node {lost} is offline")
             save_screenshots(page, f"howto-failed-over-{section.split()[0].lower()}")
 
         lab.power(lost)

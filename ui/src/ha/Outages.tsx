@@ -5,6 +5,8 @@ import { Alert } from "@patternfly/react-core";
 import { useRescues, type Rescue } from "../api/ha";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
+import { inSight } from "../problems/causes";
+import { useProblems } from "../problems/useProblems";
 import { lackingPrivilege } from "../replication/copyModel";
 import { laterDialog } from "../shell/later";
 import { Act } from "../shell/parts";
@@ -20,7 +22,10 @@ const RecoveryDialog = laterDialog(async () => (await import("../replication/Rec
 /** How many guests of one node get a line with a button. The others have that button in their views. */
 const MAX_BUTTONS = 5;
 
-/** The overview also tells of all rescued guests, and a guest's view of that guest. */
+/**
+ * The overview also tells of all rescued guests, and a guest's view of that guest.
+ * The banner leaves out what the view's list of problems says.
+ */
 export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) {
   const t = useText();
   const offline = cluster.nodes.filter(({ state }) => state === "offline");
@@ -31,11 +36,17 @@ export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) 
   const rescues = useRescues(
     offline.length > 0 || (cluster.nodes.length > 1 && (isOverview || viewed !== undefined)),
   );
+  const { causes } = useProblems(cluster);
+  const hasList = isOverview || (route.view === "guest" && (route.tab ?? "summary") === "summary");
+  const listed = hasList ? inSight(causes) : [];
+  const isListed = (code: string, id: string | number) =>
+    listed.some((each) => each.code === code && each.object.id === String(id));
   const starting = cluster.guests.filter(({ state }) => state === "starting");
   const rescued = rescues.flatMap((rescue) => {
     const isTold = rescue.node !== rescue.source && (isOverview || rescue.vmid === viewed);
     const guest = isTold ? cluster.guests.find(({ vmid }) => vmid === rescue.vmid) : undefined;
     if (!guest || guest.state === "starting" || guest.state === "unknown") return [];
+    if (hasFailed(guest) && isListed("ha-error", guest.vmid)) return [];
     // The overview's list of problems tells of a node's return.
     const isOver = isOverview && !rescue.damaged && !isOffline(cluster, rescue.source);
     return isOver && !hasFailed(guest) ? [] : [{ ...rescue, guest }];
@@ -45,8 +56,13 @@ export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) 
   const ha = rows && readHa(rows, cluster.nodes);
   const affected = offline.filter(({ guests }) => guests.some(({ state }) => state !== "template"));
   const isFailure = rescued.some(({ guest }) => hasFailed(guest));
+  const hasStory = affected.length + starting.length + rescued.length > 0;
+  const namesOffline = offline.some(({ name }) => !isOverview || !isListed("node-offline", name));
+  if (!hasStory && !namesOffline) return null;
   const title = () => {
-    if (offline.length > 0) return t.outage.title(offline.map(({ name }) => name).join(", "), offline.length);
+    const names = offline.map(({ name }) => name).join(", ");
+    if (namesOffline) return t.outage.title(names, offline.length);
+    if (affected.length > 0) return t.outage.guestsOf(names);
     if (rescued.length === 0) return t.outage.failover;
     if (isFailure) return t.outage.failed;
     const sources = [...new Set(rescued.map(({ source }) => source))].join(", ");
@@ -64,7 +80,7 @@ export function Outages({ cluster, route }: { cluster: Cluster; route: Route }) 
       variant={affected.length > 0 || isFailure ? "danger" : calm}
       title={title()}
     >
-      {affected.length + starting.length + rescued.length > 0 && (
+      {hasStory && (
         <div className="kv-story">
           {affected.map((node) => (
             <Outage key={node.name} node={node} ha={ha} elapsed={elapsed} rescues={offered} />

@@ -242,8 +242,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-off": "HA läuft nicht auf {nodes} und kann dort keine Gäste starten.|Aktivieren Sie HA dort.",
     "ha-disarmed":
       "HA ist deaktiviert. Fällt ein Knoten aus, werden seine Gäste nicht neu gestartet.|Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
-    "ha-error/start":
-      "{guest} konnte nicht starten: {reason}.|Beheben Sie die Ursache, und versuchen Sie es erneut.",
+    "ha-error/start": "{guest} konnte nicht starten: {reason}.|Beheben Sie zuerst die Ursache.",
     "ha-error":
       "HA hat {guest} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „deaktiviert“ an, und danach „gestartet“.",
     "ha-waiting": "{guest} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
@@ -382,9 +381,9 @@ export const deProblems: Shape<typeof enProblems> = {
     "read-only/no-quorum":
       "Knoten {node} hat kein Quorum. Er kann nichts ändern und keine Gäste starten.|Starten Sie die fehlenden Knoten, oder prüfen Sie das Netzwerk zu ihnen.",
     "no-kvm/not-nested":
-      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Der Prozessor bietet keine Virtualisierung.|Der Knoten ist selbst eine VM. Aktivieren Sie auf seinem Host die verschachtelte Virtualisierung.",
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer.|Aktivieren Sie auf dem Host des Knotens die verschachtelte Virtualisierung.",
     "no-kvm/firmware":
-      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Der Prozessor bietet keine Virtualisierung.|Aktivieren Sie VT-x oder AMD-V (SVM) in der Firmware des Servers.",
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer.|Aktivieren Sie VT-x oder AMD-V (SVM) in der Firmware des Servers.",
     "no-kvm/pvm":
       "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: /dev/kvm gehört zum Modul kvm_pvm.|Führen Sie „modprobe -r kvm_pvm“ aus, und laden Sie dann kvm_intel oder kvm_amd.",
     "no-kvm/permissions":
@@ -435,6 +434,7 @@ export const deProblems: Shape<typeof enProblems> = {
     fromReplica: (node) => `Aus dem Replikat auf ${node} starten`,
     failover: "HA stellt Gäste wieder her.",
     back: (node) => `Knoten ${node} ist zurück und holt auf.`,
+    guestsOf: (nodes) => `Gäste von ${nodes}`,
     rescuedFrom: (nodes) => `Von ${nodes} übernommen`,
     failed: "Ein Failover ist gescheitert.",
     diskFailed: (nodes) => `Auf ${nodes} ist eine Festplatte ausgefallen.`,

@@ -102,6 +102,10 @@ export const enProblems = {
     "guest-crashed/reboot-failed":
       "{guest} has crashed: its reboot has failed.|Start it. To leave it off, stop it. The cluster log has the details.",
     "guest-cannot-start": "{guest} can't start: {reason}.|",
+    "no-kvm/not-nested":
+      "Without KVM, VMs on {node} are about ten times slower.|Enable nested virtualization on its host.",
+    "no-kvm/firmware":
+      "Without KVM, VMs on {node} are about ten times slower.|Enable VT-x or AMD-V in its firmware.",
     "guest-without-kvm":
       "{guest} was booted without KVM, and runs about ten times slower than it could.|Reboot it.",
     "guest-bridge-missing":
@@ -139,7 +143,7 @@ export const enProblems = {
     "replica-stalled": "The replica of {guest} on {target} has stopped catching up at {percent} %.|",
     "ha-off": "|Enable HA there.",
     "ha-disarmed": "|Arm HA when your work is done.",
-    "ha-error/start": "{guest} could not start: {reason}.|Mend the cause, and try again.",
+    "ha-error/start": "{guest} could not start: {reason}.|Mend the cause first.",
     "ha-error":
       "HA has given up on {guest} after an error: {reason}.|Mend the cause. Then request “disabled” from HA, and after that “started”.",
     "ha-waiting": "{guest} is unavailable, because HA can't recover it from node {node}.|",
@@ -174,6 +178,7 @@ export const enProblems = {
     fromReplica: (node: string) => `Start from the replica on ${node}`,
     failover: "HA is recovering guests.",
     back: (node: string) => `Node ${node} is back and catching up.`,
+    guestsOf: (nodes: string) => `Guests of ${nodes}`,
     rescuedFrom: (nodes: string) => `Rescued from ${nodes}`,
     failed: "A rescue has failed.",
     diskFailed: (nodes: string) => `A disk on ${nodes} has failed.`,

@@ -12,7 +12,7 @@ import { dateAndTime } from "../i18n/units";
 import { Failure, useAttempt } from "../shell/form";
 import { hrefOf, maySee, useRoute } from "../shell/route";
 import { labelOf, type Cluster } from "../tree/model";
-import { isAdvice, type Cause } from "./causes";
+import { FIRST_COUNT, isAdvice, type Cause } from "./causes";
 import { placeOf, remedyOf, type Problem } from "./model";
 import { RemedyButton } from "./RemedyButton";
 
@@ -21,7 +21,6 @@ export const ICONS = {
   warning: <ExclamationTriangleIcon />,
   notice: <InfoCircleIcon />,
 };
-const FIRST_COUNT = 6;
 const MAX_NAMED = 6;
 
 export function CauseList({ causes, cluster }: { causes: readonly Cause[]; cluster: Cluster }) {

@@ -63,6 +63,16 @@ export function narrowed(causes: readonly Cause[], keeps: (problem: Problem) => 
 export const urgent = (causes: readonly Cause[]): Cause[] =>
   causes.filter(({ severity, acknowledged }) => severity !== "notice" && !acknowledged);
 
+/** How many causes a list shows at first. */
+export const FIRST_COUNT = 6;
+
+/** Returns the problems that a list names without a click. */
+export const inSight = (causes: readonly Cause[]): Problem[] =>
+  causes
+    .filter((cause) => !cause.acknowledged && !isAdvice(cause))
+    .slice(0, FIRST_COUNT)
+    .flatMap(({ entries }) => entries);
+
 export const worstOf = (items: readonly { severity: Severity }[]): Severity | undefined =>
   SEVERITIES.find((each) => items.some(({ severity }) => severity === each));
 
