@@ -24,7 +24,7 @@ NO_SETTINGS = {
     "/access/acl", "/access/password", "/access/users/{userid}/unlock-tfa", "/kvorum/cluster/links",
     "/nodes/{node}/network", "/nodes/{node}/time", "/nodes/{node}/qemu/{vmid}/cloudinit",
     "/nodes/{node}/qemu/{vmid}/resize", "/nodes/{node}/qemu/{vmid}/sendkey",
-    "/nodes/{node}/qemu/{vmid}/unlink",
+    "/nodes/{node}/qemu/{vmid}/unlink", "/kvorum/cluster/protection",
     "/nodes/{node}/lxc/{vmid}/resize", "/kvorum/cluster/problems/acknowledgement",
     # This sets only the notes, by the same code as for a VM.
     "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",

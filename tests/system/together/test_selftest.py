@@ -139,9 +139,10 @@ async def test_only_the_test_vms_are_touched_and_kept_quiet(
         with pytest.raises(KvorumError, match="does not belong"):
             await node.service(Agent).take(steps.OnGuest("start", vmids[0]))
         conditions = Conditions(node.store, notify := AsyncMock())
-        conditions.add("any", AsyncMock(return_value=[f"n2 vm:{own}", f"{own}-0", f"{foreign}-0"]), list)
+        find = AsyncMock(return_value=[f"n2 vm:{own}", f"{own}-0", f"{foreign}-0"])
+        conditions.add("any", find, lambda keys: Event(" ".join(keys), "error"))
         await conditions.check("any")
-        notify.assert_awaited_once_with([f"{foreign}-0"])
+        notify.assert_awaited_once_with(Event(f"{foreign}-0", "error"))
         await node.service(Notifier).notify(Event("guest-crashed", "error", {}, {"vmid": own}))
         assert str(own) not in str(rendered.call_args_list)
         found = [

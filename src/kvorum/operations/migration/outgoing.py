@@ -11,6 +11,7 @@ from kvorum.core import plain_text
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
@@ -89,7 +90,8 @@ class Outgoing:
             self._manager, self._storages, config, options.target, options.storages or {}
         )
         for warning in found:  # ``log.warn`` would end a faultless migration with the status WARNINGS
-            log.line(f"note{'' if warning.code is Code.CLONE else ' for the next start'}: {warning}")
+            is_harmless = warning.code is Code.CLONE
+            log.line(detail(f"note: {warning}") if is_harmless else f"note for the next start: {warning}")
         for finding in await left_behind(self._storages, config, self.volumes_to_remove(request)):
             if finding.code is Code.UNLISTED_SNAPSHOT:
                 log.warn(finding.message)
