@@ -43,6 +43,7 @@ class Piece(msgspec.Struct, frozen=True):
 
     data: str
     is_last: bool
+    warnings: list[str] = []
 
 
 @contextlib.asynccontextmanager
@@ -92,7 +93,12 @@ async def from_source(peers: Peers, node: str, name: Name, path: Path, files: Pa
     address = f"{TRANSFERS.format(node=node)}/{transfer.id}"
 
     async def fetch() -> Piece:
-        return msgspec.convert(await peers.call(node, "POST", address, timeout=ANSWER_S), Piece, strict=False)
+        piece = msgspec.convert(
+            await peers.call(node, "POST", address, timeout=ANSWER_S), Piece, strict=False
+        )
+        for warning in piece.warnings:
+            log.warn(warning)
+        return piece
 
     pulled = _Pulled(fetch, files)
     try:

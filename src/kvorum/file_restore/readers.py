@@ -30,6 +30,10 @@ PACKAGE = "libguestfs0t64"
 RECIPE = Path("/usr/lib/x86_64-linux-gnu/guestfs/supermin.d")
 _INSTALLED = Path("/var/lib/dpkg/status")
 _BUILD_S = 900.0
+OPEN_S = 900.0
+"""A damaged file system can hang the appliance's kernel. An archive has no deadline, as it may be large."""
+_EXPENDABLE = ("/usr/bin/choom", "-n", "1000", "--")
+"""If memory runs out, Linux kills a reader before any guest. It would inherit pvedaemon's protection."""
 _MAX_SENTENCE = 1000
 _CODE = (sys.prefix, sys.base_prefix, Path(kvorum.__file__).parent)
 _MAIN = "kvorum.file_restore.reader"
@@ -62,14 +66,15 @@ class Reader:
 
 @contextlib.asynccontextmanager
 async def started(command: Sequence[str], first: Request, greeting: bytes = b"") -> AsyncIterator[Reader]:
-    """Run a reader that has opened its source. Raises ``KvorumError``."""
+    """Run a reader that has opened its source. Raises ``KvorumError`` and ``OSError``."""
     async with Process(
-        command, protocol.PIECE_BYTES, stdin=PIPE, stderr=PIPE, env={}, ending=ENDING
+        [*_EXPENDABLE, *command], protocol.PIECE_BYTES, stdin=PIPE, stderr=PIPE, env={}, ending=ENDING
     ) as process:
         process.stdin.write(greeting)
         reader = Reader(process)
-        if error := (await reader.ask(first)).error:
-            raise KvorumError(error)
+        async with asyncio.timeout(OPEN_S if isinstance(first, OpenDisks) else None):
+            if error := (await reader.ask(first)).error:
+                raise KvorumError(error)
         yield reader
 
 
@@ -101,15 +106,17 @@ class Readers:
             shutil.rmtree(folder, ignore_errors=True)
 
     @contextlib.asynccontextmanager
-    async def of_disks(self, socket: Path, keys: Sequence[str]) -> AsyncIterator[Reader]:
-        """Read a VM's disks."""
+    async def of_disks(
+        self, socket: Path, keys: Sequence[str], others: Sequence[str] = ()
+    ) -> AsyncIterator[Reader]:
+        """Read a VM's disks. ``others`` are those that the source leaves out."""
         appliance = await self._appliance()
         async with new_folder(self.scratch) as tmp:
             box = Sandbox(
                 memory_bytes=4 << 30,  # without KVM, QEMU reserves 1 GiB for translated code
                 reads=[*_CODE, appliance], writes=[socket, "/dev/kvm"], opens_any_owner=True, tmp=str(tmp),
             )  # fmt: skip
-            request = OpenDisks(str(appliance), str(socket), list(keys))
+            request = OpenDisks(str(appliance), str(socket), list(keys), list(others))
             async with started(box.command(programs.worker(_MAIN)), request) as reader:
                 yield reader
 

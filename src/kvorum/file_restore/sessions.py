@@ -20,18 +20,15 @@ from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.file_restore.reader.protocol import Answer, Begin, End, Entry, Form, List, Read, Request
 from kvorum.file_restore.readers import Readers
-from kvorum.file_restore.sources import Source
+from kvorum.file_restore.sources import NEED_THE_DISKS, Source
 from kvorum.guests.gate import Kind, Operation, Participant
 
 IDLE_S = 300.0
 ANSWER_S = 600.0
 """How long a reader that has opened its source may take for one request."""
 MAX_SESSIONS, MAX_TRANSFERS = 4, 16
-_END_S = 15.0
-_NEED_THE_DISKS = frozenset({
-    Kind.DELETE_SNAPSHOT, Kind.DESTROY, Kind.MIGRATE, Kind.MOVE_DISK, Kind.REASSIGN_DISK, Kind.RESTORE,
-    Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT, Kind.TAKE_OVER, Kind.TEMPLATE,
-})  # fmt: skip
+END_S = 15.0
+"""How long all operations together wait for a session to end."""
 
 
 class Transfer(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +50,7 @@ class _Session:
         self.transfers: dict[str, contextlib.ExitStack] = {}
         self.failure: Exception | None = None
         self._requests = asyncio.Queue[tuple[Request, asyncio.Future[Answer]]]()
+        self._given_up_at: float | None = None
         self._opened = asyncio.Future[None]()
         self.task = asyncio.create_task(self._run(readers), name="restore of single files")
 
@@ -83,7 +81,9 @@ class _Session:
     async def give_way(self, is_urgent: bool) -> None:
         if is_urgent or not self.transfers:
             self.stop("another operation needs the disks")
-            await asyncio.wait([self.task], timeout=_END_S)
+            self._given_up_at = self._given_up_at or clock.now() + END_S
+            if (rest_s := self._given_up_at - clock.now()) > 0:
+                await asyncio.wait([self.task], timeout=rest_s)
 
     async def _wait(
         self, future: asyncio.Future[None] | asyncio.Future[Answer], wait_s: float | None
@@ -173,16 +173,15 @@ class Sessions(Participant):
                 session.send(End(id))
 
     async def prepare(self, operation: Operation) -> None:
-        for session in self._sessions:
+        own = [e for e in self._sessions if e.source.name.vmid == operation.vmid and not e.task.done()]
+        for session in own:
             name = session.source.name
-            if name.vmid != operation.vmid or session.task.done():
-                continue
             if operation.kind is Kind.DELETE_SNAPSHOT and session.transfers:
                 raise GuestLocked(
                     f"files are being read from '{name.snapshot or name.copy}'; try again afterwards"
                 ).because(ErrorCode.GUEST_BUSY, vmid=operation.vmid)
-            if operation.kind in _NEED_THE_DISKS:
-                await session.give_way(True)
+        if operation.kind in NEED_THE_DISKS:
+            await asyncio.gather(*(each.give_way(True) for each in own))
 
     def _session_of(self, source: Source) -> _Session:
         alive = [each for each in self._sessions if each.failure is None]

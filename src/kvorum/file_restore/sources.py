@@ -18,13 +18,16 @@ from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.container.inside import backups
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.ids import VolumeId
 from kvorum.file_restore.readers import Reader, Readers, new_folder, require_libguestfs
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context
 from kvorum.lifecycle.manager import GuestManager
@@ -37,6 +40,10 @@ from kvorum.storage.rights import BACKUP
 
 GiveWay = Callable[[bool], Awaitable[None]]
 """Ends the reading: in any case if the argument is true, and otherwise unless a transfer is under way."""
+NEED_THE_DISKS = frozenset({
+    Kind.DELETE_SNAPSHOT, Kind.DESTROY, Kind.MIGRATE, Kind.MOVE_DISK, Kind.REASSIGN_DISK, Kind.RESTORE,
+    Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT, Kind.TAKE_OVER, Kind.TEMPLATE,
+})  # fmt: skip
 _DATA_DISK = re.compile(r"(ide|sata|scsi|virtio)(\d{1,2})")
 
 
@@ -140,6 +147,11 @@ class _Disks(Source):
     """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
 
     async def open(self, stack: contextlib.AsyncExitStack, readers: Readers, give_way: GiveWay) -> Reader:
+        running = self.ctx.service(GuestManager).gate.busy(self.config.vmid)
+        if running is not None and running.kind in NEED_THE_DISKS:  # it has ended only the earlier readers
+            raise GuestLocked(
+                f"{self.config.label} is busy ({running.purpose}); wait until this has ended, then try again"
+            ).because(ErrorCode.GUEST_BUSY, vmid=self.config.vmid)
         folder, nodes = await stack.enter_async_context(new_folder(readers.run)), {}
         keys = _with_files(self.volumes, self.config)
         for key in keys:
@@ -227,4 +239,5 @@ def _reader(
     if isinstance(config, ContainerConfig):
         return readers.of_volumes(socket, keys, config)
     require_libguestfs(ctx.store.node)
-    return readers.of_disks(socket, _with_files(keys, config))
+    disks = (key for key, disk in config.disks.items() if _DATA_DISK.fullmatch(key) and not disk.is_cdrom)
+    return readers.of_disks(socket, _with_files(keys, config), [key for key in disks if key not in keys])

@@ -10,25 +10,27 @@ from kvorum.lab import Lab
 
 TOOLS = ("python3-guestfs", "libguestfs-xfs")
 """The packages that make the disks. The node must have been offered them."""
-FOLDERS = {"ext4": "/home", "xfs": "/xfs", "btrfs": "/btrfs", "ntfs": "/ntfs", "lvm": "/lvm"}
+FOLDERS = {"ext4": "/home", "xfs": "/xfs", "btrfs": "/btrfs", "ntfs": "/ntfs", "lvm": "/lvm", "vfat": "/efi"}
 """Each has the file ``data``, and ``late``, which was flushed just before the cut."""
 NUMBERS = "".join(f"{number}\n" for number in range(1, 400_001))
 
 _INSIDE = r"""
 set -e; exec 2>&1
 a=$(realpath /dev/disk/guestfs/a); b=$(realpath /dev/disk/guestfs/b)
-printf ',19G\n,32M\n,32M\n,\n' | sfdisk -q -X gpt ${a}
+printf ',19G\n,32M\n,32M\n,512M\n,32M,U\n' | sfdisk -q -X gpt ${a}
 printf ',320M\n,128M\n,32M\n,\n' | sfdisk -q ${b}
 udevadm settle
 mkfs.ext4 -q -J size=16 ${a}1; mkfs.xfs -q -L x ${b}1; mkfs.btrfs -q ${b}2
-mkfs.ntfs -qQ ${b}3
+mkfs.ntfs -qQ ${b}3; mkfs.vfat ${a}5
 echo secret | cryptsetup -q luksFormat --type luks1 --pbkdf-force-iterations 1000 ${a}2
 mkfs.ext4 -q ${a}3; debugfs -wR 'clri <2>' ${a}3
 vgcreate my-vg ${a}4 ${b}4; lvcreate -i 2 -L 64M -n data my-vg; mkfs.ext4 -q /dev/my-vg/data
-mount -o commit=600,noinit_itable ${a}1 /sysroot; cd /sysroot; mkdir etc home xfs btrfs ntfs lvm gone
+mount -o commit=600,noinit_itable ${a}1 /sysroot; cd /sysroot; mkdir etc home xfs btrfs ntfs lvm efi gone
+mount ${a}5 efi
 mount ${b}2 btrfs; btrfs subvolume create btrfs/@data; umount btrfs
 mount ${b}1 xfs; mount -o subvol=@data ${b}2 btrfs; mount ${b}3 ntfs; mount /dev/my-vg/data lvm
 cat > etc/fstab <<END
+PARTUUID=$(sfdisk --part-uuid ${a} 5) /efi vfat defaults,umask=077
 LABEL=x /xfs xfs defaults
 UUID=$(blkid -po value -s UUID ${b}2) /btrfs btrfs subvol=@data
 /dev/sdb3 /ntfs ntfs-3g defaults
@@ -36,8 +38,10 @@ UUID=$(blkid -po value -s UUID ${b}2) /btrfs btrfs subvol=@data
 /dev/mapper/secret /gone ext4 defaults
 END
 seq 400000 > /tmp/numbers; truncate -s 5G large; ln -s /xfs home/link; echo odd > "$(printf 'home/gr\374n')"
-for each in home xfs btrfs ntfs lvm; do { echo /$each; cat /tmp/numbers; } > $each/data; done
+truncate -s 4M holes; echo data >> holes; truncate -s 8M holes
+for each in home xfs btrfs ntfs lvm efi; do { echo /$each; cat /tmp/numbers; } > $each/data; done
 sync
+echo /efi > efi/late; umount efi  # FAT has no journal
 for each in ntfs lvm btrfs xfs home; do echo /$each | dd of=$each/late conv=fsync status=none; done
 """
 _MAKE = """

@@ -50,6 +50,11 @@ def test_equal_bytes_come_back_also_after_a_power_cut(node: Node, kind: str) -> 
     )
 
 
+def test_a_file_keeps_its_holes(node: Node) -> None:
+    found = node.extract("/holes", "stat -c '%s %b' holes; tail -c +4194305 holes | head -c 4").split()
+    assert (int(found[0]), found[2]) == (8 << 20, "data") and int(found[1]) < 1024
+
+
 def test_the_late_file_is_only_in_the_journal(node: Node) -> None:
     names = node.shell(
         "qemu-img convert /var/lib/vz/images/500/vm-500-disk-0.qcow2 /var/tmp/raw;"
@@ -91,5 +96,6 @@ def test_the_appliance_is_confined_and_ends_with_the_daemon(node: Node) -> None:
     node.extract("/home/late", "true")
     pid = node.shell(APPLIANCES).split()[0]
     assert node.shell(f"ps -o user= {pid}; ls /proc/{pid}/root/etc").split() == ["nobody", "ld.so.cache"]
+    assert node.shell(f"cat /proc/{pid}/oom_score_adj") == "1000\n"
     node.shell("systemctl kill --kill-whom=main -s KILL pvedaemon")
     node.shell(f"while {APPLIANCES} || test -e /var/lib/kvorum/scratch/files; do sleep 1; done")

@@ -13,6 +13,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from backup_server import backup_server
 from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
 from sample_archives import write_archive
 from three_nodes import ThreeNodes, until
@@ -24,7 +25,9 @@ from kvorum.file_restore import extraction, readers
 from kvorum.file_restore.reader.mounted import MountedTree
 from kvorum.file_restore.reader.protocol import OpenContainer
 from kvorum.file_restore.reader.server import Server
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Identity, Streamed
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.server.peers import form_fields
 
@@ -35,7 +38,7 @@ LIST = "/kvorum/nodes/{}/file-restore/list"
 @pytest.fixture
 def nodes(cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch) -> ThreeNodes:  # noqa: F811
     @contextlib.asynccontextmanager
-    async def of_disks(self, socket, keys):
+    async def of_disks(self, socket, keys, others=()):
         async with readers.new_folder(self.scratch) as folder:
             for key in keys:
                 disk = f"nbd+unix:///drive-{key}?socket={socket}"
@@ -131,9 +134,15 @@ async def test_a_failover_ends_a_download_and_leaves_a_last_state_to_read(nodes:
     await nodes.run("POST", "/kvorum/copies/100/recover", {"copy": point, "source-is-off": 1, "start": 0})
     with pytest.raises(KvorumError, match="another operation needs the disks"):
         await content(file)
+    await nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     await nodes["n1"].boot()
-    await nodes.run_replication(100)
+    await nodes["n1"].service(LastStates).secure(100)
     (last,) = await ids(nodes, 100, "last-state")
+    file = await download(nodes, "n1", "/scsi0", vmid=100, copy=last)  # reads the old disk itself
+    await nodes.call("PUT", "/cluster/replication/100-0", {"disable": 0})
+    await nodes.run_replication(100)
+    with pytest.raises(KvorumError, match="another operation needs the disks"):
+        await content(file)
     assert (await extracted(nodes, f"100:{last}", "/scsi0")).read_bytes()[64 << 10] == 7
     with (
         contextlib.closing(await download(nodes, "n1", "/scsi0", vmid=100, copy=last)),
@@ -195,3 +204,51 @@ async def test_a_containers_files_come_from_its_snapshot_replica_and_archive(nod
     data = await content(await download(nodes, "n1", "/etc", vmid=200, snapshot="one"))
     assert zipfile.ZipFile(io.BytesIO(data)).read("etc/grün") == b"odd"
     assert await content(await download(nodes, "n1", "/etc", vmid=200, snapshot="one", tar=1))
+
+
+async def test_no_reader_keeps_the_disks_of_a_guest_that_moves(nodes: ThreeNodes) -> None:
+    await nodes.create(100, scsi0="local:0.004,format=qcow2")
+    await nodes.run("POST", f"{nodes.vm(100)}/snapshot", {"snapname": "one"})
+    async with nodes["n1"].service(GuestManager).gate.hold(Operation(Kind.MOVE_DISK, 100, Origin.USER)):
+        with pytest.raises(KvorumError, match=r"busy \(move disk\)"):
+            await download(nodes, "n1", "/scsi0", vmid=100, snapshot="one")
+
+
+async def test_a_migration_to_a_replica_ends_its_reading(nodes: ThreeNodes) -> None:
+    await nodes.create(100, scsi0="local:0.004,format=qcow2")
+    await nodes.replicate(100, "n2")
+    (point,) = await ids(nodes, 100, "restore-point")
+    file = await download(nodes, "n2", "/scsi0", vmid=100, copy=point)
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n2"})
+    await nodes.run_replication(100)
+    with pytest.raises(KvorumError, match="another operation needs the disks"):
+        await content(file)
+
+
+@pytest.mark.parametrize("reader", ["n1", "n2"])
+async def test_a_job_prunes_no_open_backup_and_no_open_twin(nodes: ThreeNodes, reader: str) -> None:
+    async def back_up() -> list[str]:
+        job = {"vmid": 100, "storage": "local", "prune-backups": "keep-last=1"}
+        task = await nodes.run("POST", "/nodes/n1/vzdump", job | second)
+        assert task.status == "OK", task.log
+        rows = await nodes.call("GET", f"/nodes/{reader}/storage/local/content", {"content": "backup"})
+        return sorted(row["volid"] for row in rows)
+
+    second = {"second-node": "n2"} if reader == "n2" else {}
+    await nodes.create(100, scsi0="local:0.004")
+    (opened,) = await back_up()
+    await nodes.call("GET", LIST.format(reader), {"volume": opened, "filepath": "/"})
+    _, middle = await back_up()
+    kept, newest = await back_up()
+    assert kept == opened and newest != middle
+
+
+async def test_a_vms_file_comes_from_the_backup_server(nodes: ThreeNodes, tmp_path: Path) -> None:
+    with backup_server(tmp_path / "server") as server:
+        await nodes.call("POST", "/storage", server.settings())
+        await nodes.create(100, scsi0="local:0.02", start=1)
+        await nodes.write(100, 7)
+        await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "pbs"})
+        copy = await extracted(nodes, "100", "/scsi0")
+    assert copy.read_bytes()[64 << 10] == 7
+    assert copy.stat().st_blocks * 512 < copy.stat().st_size // 2

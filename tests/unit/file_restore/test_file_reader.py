@@ -6,6 +6,7 @@ import gzip
 import io
 import os
 import random
+import struct
 import subprocess
 import tarfile
 import zipfile
@@ -15,6 +16,7 @@ import pytest
 import zstandard
 
 from kvorum.cli.file_parameters import resolve_files
+from kvorum.container.inside.archives import decompressor_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.file_restore.methods.commands import guest_path
 from kvorum.file_restore.reader import packing, server
@@ -95,7 +97,7 @@ def test_a_folder_comes_as_zip_or_tar(files: Client) -> None:
         assert packed.getmember("home/link").linkname == "/etc"
         assert b"home/" + ODD in map(os.fsencode, packed.getnames())
     with tarfile.open(fileobj=io.BytesIO(files.get(b"/home/link/a", "tar"))) as packed:
-        assert packed.getnames() == ["home/link/a"]
+        assert packed.getnames() == ["./home/link/a"]
 
 
 def test_a_bad_path_gets_one_sentence(files: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -207,3 +209,86 @@ def test_a_path_is_written_as_in_the_guest() -> None:
 def test_the_command_takes_a_guest_for_no_file() -> None:
     for source in ("100", "100:before"):
         assert resolve_files("qm", {"archive": source}) == {"archive": source}
+
+
+@pytest.mark.parametrize("kind", ["mounted", "archive", "scanned"])
+@pytest.mark.parametrize("parts", [0, 3, 4, 24, 25])
+def test_tar_makes_the_holes_again(tmp_path: Path, kind: str, parts: int) -> None:
+    top, name = filled(tmp_path / "top", {"next": "next"}), os.fsdecode(ODD * 12)
+    with (top / name).open("wb") as file:
+        file.truncate((8 << 20) + 5)
+        for number in range(parts):
+            os.pwrite(file.fileno(), b"data %d" % number, ((32 if parts % 2 else 30) - number << 18) - 1)
+    tree: Tree = MountedTree(bytes(top))
+    if kind == "archive":
+        subprocess.run(["tar", "-cSf", tmp_path / "a.tar", "--format=posix", "-C", top, "."], check=True)
+        tree = ArchiveTree(OpenContainer([], str(tmp_path / "a.tar")))
+    elif kind == "scanned":
+        tree.data_ranges = lambda path, size: Tree.data_ranges(tree, path, size)
+    subprocess.run(["tar", "-xC", tmp_path], input=Client(tree).get(b"/", "tar"), check=True)
+    assert (tmp_path / name).read_bytes() == (top / name).read_bytes()
+    assert (tmp_path / name).stat().st_blocks * 512 < 4 << 20 and (tmp_path / "next").read_text() == "next"
+
+
+def test_a_huge_hole_is_not_read_and_no_name_looks_like_a_compression(tmp_path: Path) -> None:
+    with (filled(tmp_path / "top", {"BZh": ""}) / "BZh").open("wb") as file:
+        os.pwrite(file.fileno(), b"end", 1 << 40)
+    data = Client(MountedTree(bytes(tmp_path / "top"))).get(b"/BZh", "tar")
+    subprocess.run(["tar", "-xC", tmp_path], input=data, check=True)
+    with (tmp_path / "BZh").open("rb") as file:
+        assert os.pread(file.fileno(), 9, 1 << 40) == b"end" and not decompressor_of(data)
+
+
+def test_a_zip_has_the_times_in_utc(files: Client) -> None:
+    assert zipfile.ZipFile(io.BytesIO(files.get(b"/etc"))).getinfo("etc/a").extra == struct.pack(
+        "<2sHBi", b"UT", 5, 1, 5
+    )
+
+
+@pytest.mark.parametrize(
+    ("keys", "others", "name", "is_found"),
+    [
+        ("scsi0 scsi2", "", "/dev/sdb1", True), ("virtio0 scsi1", "", "/dev/sda1", True),
+        ("virtio0 scsi1", "scsi2", "/dev/sdb1", False), ("scsi0 scsi10", "scsi2", "/dev/sdc1", True),
+        ("sata0 scsi1", "", "/dev/sdb1", False), ("scsi0 scsi1", "", "LABEL=a$b", True),
+        ("sata0 scsi1", "", "/dev/disk/by-id/scsi-0QEMU_QEMU_HARDDISK_drive-scsi1-part1", True),
+        ("scsi0 scsi1", "", "PARTUUID=AB-01", True),
+    ],
+)  # fmt: skip
+def test_a_device_has_the_name_that_linux_gives_it(
+    tmp_path: Path, keys: str, others: str, name: str, is_found: bool
+) -> None:
+    filled(tmp_path, {"sda1/etc/fstab": f"{name} /data ext4\n/data /www none rbind", "sdb1/x": "x"})
+    (tmp_path / "sdb1").chmod(0o710)
+    devices = {"sda1": "TYPE=ext4", "sdb1": r"TYPE=ext4 LABEL=a\$b PART_ENTRY_UUID=ab-01"}
+    (tmp_path / "sda1/data").mkdir()
+    files = Client(DiskTree(Folders(tmp_path, devices), keys.split(), others.split()))
+    for point in (b"/data", b"/www"):
+        if is_found:
+            assert files.get(point + b"/x") == b"x"
+            assert tarfile.TarFile(fileobj=io.BytesIO(files.get(point, "tar"))).next().mode == 0o710
+        else:
+            with pytest.raises(KvorumError, match="on none of these disks"):
+                files.get(point + b"/x")
+
+
+def test_a_file_that_only_windows_can_read_never_seems_restored(tmp_path: Path) -> None:
+    (filled(tmp_path, {"a": "a"}) / "cloud").symlink_to("unsupported reparse tag 0x9000601a")
+    files = Client(MountedTree(bytes(tmp_path)))
+    for form in ("tar", "zip"):
+        with pytest.raises(KvorumError, match="only Windows can read '/cloud'"):
+            files.get(b"/cloud", form)
+    files.ask(Begin("id", b"/", "tar"))
+    while not (answer := files.ask(Read("id"))).is_last:
+        pass
+    assert answer.warnings == ["only Windows can read '/cloud', so the copy has a link in its place"]
+
+
+def test_an_archive_has_a_file_with_holes_and_much_data(tmp_path: Path) -> None:
+    """From 8 GiB of data on, GNU tar adds the field 'size'."""
+    info, fields = tarfile.TarInfo("other"), {"major": "1", "minor": "0", "name": "a", "realsize": "4608"}
+    info.pax_headers = {f"GNU.sparse.{key}": value for key, value in fields.items()} | {"size": "1024"}
+    member = info.tobuf() + b"1\n4096\n512\n".ljust(512, b"\0") + b"x" * 512
+    (tmp_path / "a.tar").write_bytes(member + tarfile.TarInfo("b").tobuf() + bytes(1024))
+    files = Client(ArchiveTree(OpenContainer([], str(tmp_path / "a.tar"))))
+    assert files.names(b"/") == [b"a", b"b"] and files.get(b"/a") == bytes(4096) + b"x" * 512

@@ -12,9 +12,11 @@ from driven_clock import elapse, settle
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.file_restore.reader.protocol import Answer
-from kvorum.file_restore.sessions import IDLE_S, MAX_SESSIONS, Sessions
+from kvorum.file_restore import readers
+from kvorum.file_restore.reader.protocol import Answer, OpenDisks
+from kvorum.file_restore.sessions import END_S, IDLE_S, MAX_SESSIONS, Sessions
 from kvorum.file_restore.sources import Name, Source
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Streamed
 from kvorum.server import replies
 
@@ -95,3 +97,30 @@ async def test_a_download_is_closed_and_never_only_seems_complete(ending: str) -
                 with pytest.raises(aiohttp.ClientError):
                     await answer.read()
         await closed.wait()
+
+
+async def test_a_failover_waits_only_once_for_readers_that_hang(sessions: Sessions) -> None:
+    ends, failover = asyncio.Event(), Operation(Kind.TAKE_OVER, 100, Origin.RECOVERY)
+
+    class Hanging(Counted):
+        async def open(self, stack, readers, give_way):
+            stack.push_async_callback(ends.wait)
+            return self
+
+    for number in range(MAX_SESSIONS):
+        await sessions.entries(Hanging(None, Name(vmid=100, copy="a"), number), b"/", 60)
+    try:
+        first = asyncio.create_task(sessions.prepare(failover))
+        await elapse(END_S + 1)
+        second = asyncio.create_task(sessions.prepare(failover))
+        await settle()
+        assert second.done()
+    finally:
+        ends.set()
+    await first
+
+
+async def test_an_appliance_that_hangs_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readers, "OPEN_S", 0)
+    with pytest.raises(TimeoutError):
+        await readers.started(["/bin/sleep", "inf"], OpenDisks("", "", [])).__aenter__()

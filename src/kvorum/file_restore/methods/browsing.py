@@ -166,7 +166,7 @@ async def begin_transfer(ctx: Context, p: SourcePath) -> Transfer:
 async def read_transfer(ctx: Context, p: TransferPath) -> Piece:
     """Get the next piece of a transfer."""
     answer = await ctx.service(Sessions).read(p.id)
-    return Piece(base64.b64encode(answer.data).decode(), answer.is_last)
+    return Piece(base64.b64encode(answer.data).decode(), answer.is_last, answer.warnings)
 
 
 @method("DELETE", f"{TRANSFERS}/{{id}}", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -116,6 +116,10 @@ async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name]:
     vmid = int(match[1])
     if match[2]:
         entry = await timeline.find(ctx, vmid, match[2])
+        if entry.copy and "files" not in entry.actions:
+            raise KvorumError(
+                f"the replica '{entry.id}' is in sync and keeps changing; choose a restore point"
+            )
     else:
         entries = (await timeline.read(ctx, vmid)).entries
         if not (backups := [each for each in entries if each.kind == "backup" and not each.earlier]):

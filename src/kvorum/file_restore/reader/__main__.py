@@ -19,7 +19,7 @@ def _open(request: OpenDisks | OpenContainer) -> Tree:
     from kvorum.file_restore.reader.disks import DiskTree
     from kvorum.file_restore.reader.guestfs import Guestfs
 
-    return DiskTree(Guestfs(request), request.keys)
+    return DiskTree(Guestfs(request), request.keys, request.others)
 
 
 def _end_with_daemon() -> None:

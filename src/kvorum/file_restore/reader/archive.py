@@ -14,7 +14,7 @@ import msgspec
 from kvorum.container.inside.archives import decompressor_of
 from kvorum.core import programs
 from kvorum.file_restore.reader.protocol import MAX_PATH_BYTES, PIECE_BYTES, Entry, OpenContainer
-from kvorum.file_restore.reader.tree import Member, Parts, Tree, Unreadable, entry_of, parts_of
+from kvorum.file_restore.reader.tree import Member, Parts, Sparse, Tree, Unreadable, entry_of, parts_of
 
 _DAMAGED = "the archive is damaged or incomplete; choose another backup"
 
@@ -53,6 +53,13 @@ class _Forward:
             size -= len(piece)
             yield piece
 
+    def without_holes(self, item: _Item) -> Sparse | None:
+        def read(length: int, offset: int) -> Iterator[bytes]:
+            yield from (b"" for _ in self.pieces(max(0, item.offset - self._position)))
+            yield from self.pieces(length)
+
+        return None if item.sparse is None else Sparse(item.sparse, read)
+
     def file(self, item: _Item) -> Iterator[bytes]:
         yield from (b"" for _ in self.pieces(item.offset - self._position))
         size, end = item.entry.size, 0
@@ -84,7 +91,7 @@ class ArchiveTree(Tree):
     def link(self, path: Parts) -> bytes:
         return self._item(path).link
 
-    def read(self, path: Parts, size: int) -> Iterator[bytes]:
+    def read(self, path: Parts, size: int, offset: int = 0) -> Iterator[bytes]:
         with self._unpacked() as process:
             yield from _Forward(process.stdout).file(self._item(path))
 
@@ -104,7 +111,7 @@ class ArchiveTree(Tree):
                     yield Member(file, item.entry, same_as=last[1])
                 else:
                     last = offset, file
-                    yield Member(file, item.entry, stream.file(item))
+                    yield Member(file, item.entry, stream.file(item), sparse=stream.without_holes(item))
 
     def _item(self, path: Parts) -> _Item:
         return self._folders[path[:-1]][path[-1]]
@@ -125,6 +132,12 @@ class ArchiveTree(Tree):
             archive: Any = tarfile.TarFile(fileobj=stream, encoding="utf-8")
             while (info := archive.next()) is not None:
                 archive.members.clear()
+                if info.sparse is not None:
+                    # tarfile takes the wrong field for a long or foreign name, and for over 8 GiB of data.
+                    info.name = info.pax_headers.get("GNU.sparse.name", info.name)
+                    info.size = int(info.pax_headers.get("GNU.sparse.realsize", info.size))
+                    end = info.offset_data + sum(length for _, length in info.sparse)
+                    archive.offset = end + -end % tarfile.BLOCKSIZE
                 self._add(info)
             # tarfile also stops at a damaged header. At the real end, zeros follow, and nothing else.
             rest = {any(piece) for piece in iter(lambda: stream.read(PIECE_BYTES), b"")}

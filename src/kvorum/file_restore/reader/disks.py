@@ -16,7 +16,16 @@ from typing import NamedTuple
 
 from kvorum.core import plain_text
 from kvorum.file_restore.reader.protocol import Entry, shown
-from kvorum.file_restore.reader.tree import Parts, Tree, Unreadable, is_within, joined, parts_of, quoted
+from kvorum.file_restore.reader.tree import (
+    Member,
+    Parts,
+    Tree,
+    Unreadable,
+    is_within,
+    joined,
+    parts_of,
+    quoted,
+)
 
 _MAX_FSTAB_BYTES = 64 << 10
 _SIGNS_OF_A_SYSTEM = (b"etc/fstab", b"etc/os-release", b"Windows/System32")
@@ -67,9 +76,10 @@ class _Mount(NamedTuple):
 class DiskTree(Tree):
     """The files on the disks ``keys``, of which the boot disk is the first. Mounts happen on first use."""
 
-    def __init__(self, appliance: Appliance, keys: Sequence[str]) -> None:
+    def __init__(self, appliance: Appliance, keys: Sequence[str], others: Sequence[str] = ()) -> None:
+        """``others`` are the VM's further disks, on which the names of devices depend."""
         super().__init__()
-        self._appliance = appliance
+        self._appliance, self._all_keys = appliance, (*keys, *others)
         self._disks = dict(zip(keys, appliance.disks(), strict=False))
         self._facts = {each: appliance.probe(each) for each in (*self._disks.values(), *appliance.volumes())}
         self._mounted: dict[tuple[bytes, bytes], Tree | None] = {}
@@ -102,9 +112,18 @@ class DiskTree(Tree):
         tree, inner = self._at(path)
         return tree.link(inner)
 
-    def read(self, path: Parts, size: int) -> Iterator[bytes]:
+    def read(self, path: Parts, size: int, offset: int = 0) -> Iterator[bytes]:
         tree, inner = self._at(path)
-        return tree.read(inner, size)
+        return tree.read(inner, size, offset)
+
+    def members(self, path: Parts, entry: Entry) -> Iterator[Member]:
+        """A mount point gets the owner and the mode of what is mounted there."""
+        for member in super().members(path, entry):
+            if member.path in self._points and member.entry.is_folder:
+                tree, inner = self._at(member.path)
+                yield member._replace(entry=tree.find((*inner, b".")) or member.entry)
+            else:
+                yield member
 
     def check_present(self, path: Parts) -> None:
         if path[:1] not in self._levels:
@@ -181,7 +200,10 @@ class DiskTree(Tree):
             return
         devices = dict(reversed(list(self._names())))
         for name, point, options in _fstab(text):
-            if b"bind" in options:
+            if b"bind" in options or b"rbind" in options:
+                if reasons := [why for each, why in self.lacking.items() if is_within(parts_of(name), each)]:
+                    self.lacking[point] = reasons[-1]
+                    continue
                 with contextlib.suppress(Unreadable, OSError):
                     path, entry = self.resolve(parts_of(name))
                     mount = self._points[above := self._point_of(path)]
@@ -191,20 +213,36 @@ class DiskTree(Tree):
                 subvolume = b",".join(each for each in options if each.startswith(b"subvol"))
                 self._points[point] = _Mount(device, subvolume)
             elif b"/" in name and b"noauto" not in options:
-                self.lacking[point] = f"is on '{shown(name)}', which is encrypted or on none of these disks"
+                self.lacking[point] = (
+                    f"is on '{shown(name)}', which is encrypted or on none of these disks by that name; "
+                    "look in the folders /drive-*"
+                )
 
     def _names(self) -> Iterator[tuple[bytes, bytes]]:
         """Yields each name that an fstab may have for a device, in lower case, with that device."""
         for device, facts in self._facts.items():
             names = [b"/dev/disk/by-%s/%s" % (tag, facts[key]) for key, tag in _TAGS.items() if key in facts]
+            names = [re.sub(rb"\\(.)", rb"\1", name) for name in names]  # blkid quotes as for a shell
             if len(parts := parts_of(device)[1:]) == 2:
                 names += [device, b"/dev/mapper/" + b"-".join(each.replace(b"-", b"--") for each in parts)]
             yield from ((name.lower(), device) for name in names)
         for key, disk in self._disks.items():
-            bus = key.rstrip("0123456789")
-            letter = chr(ord("a") + int(key.removeprefix(bus)))
-            name = f"/dev/{'vd' if bus == 'virtio' else 'sd'}{letter}".encode()
-            yield from ((name + e.removeprefix(disk), e) for e in self._facts if e.startswith(disk))
+            numbers = {each.removeprefix(disk): each for each in self._facts if each.startswith(disk)}
+            by_id = f"/dev/disk/by-id/scsi-0qemu_qemu_harddisk_drive-{key}".encode()
+            yield from ((by_id + (number and b"-part" + number), each) for number, each in numbers.items())
+            if name := _device_name(key, self._all_keys):
+                yield from ((name + number, each) for number, each in numbers.items())
+
+
+def _device_name(key: str, keys: Iterable[str]) -> bytes:
+    """Linux counts a driver's disks without gaps. Returns nothing if the order of several buses decides."""
+    is_virtio = key.startswith("virtio")
+    alike = sorted(
+        (each for each in keys if each.startswith("virtio") == is_virtio), key=lambda e: (len(e), e)
+    )
+    if len({each.rstrip("0123456789") for each in alike}) > 1:
+        return b""
+    return b"/dev/%s%c" % (b"vd" if is_virtio else b"sd", ord("a") + alike.index(key))
 
 
 def _fstab(text: bytes) -> Iterator[tuple[bytes, Parts, list[bytes]]]:

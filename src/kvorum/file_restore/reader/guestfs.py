@@ -22,7 +22,7 @@ MEMORY_MIB = 512
 _READONLY, _FORMAT, _PROTOCOL, _SERVER = 0, 1, 5, 6
 """The optional arguments of guestfs_add_drive_opts."""
 _Stat = c_int64 * 22
-_INODE, _MODE, _UID, _GID, _SIZE, _MTIME = 1, 2, 4, 5, 7, 12
+_INODE, _MODE, _UID, _GID, _SIZE, _BLOCKS, _MTIME = 1, 2, 4, 5, 7, 9, 12
 """The places in struct guestfs_statns."""
 _NAMES_AT_ONCE = 1000
 _free = ctypes.CDLL(None).free
@@ -137,14 +137,14 @@ class _FileSystem(Tree):
         target = _taken(self._appliance.call("readlink", c_void_p, self._top + joined(path)))
         return target.removeprefix(b"/sysroot" + self._top)  # NTFS-3G puts that before a junction's target
 
-    def read(self, path: Parts, size: int) -> Iterator[bytes]:
-        offset, length = 0, c_size_t(1)
-        while offset < size and length.value:
-            wanted = (self._top + joined(path), min(PIECE_BYTES, size - offset), c_int64(offset))
+    def read(self, path: Parts, size: int, offset: int = 0) -> Iterator[bytes]:
+        end, length = offset + size, c_size_t(1)
+        while offset < end and length.value:
+            wanted = (self._top + joined(path), min(PIECE_BYTES, end - offset), c_int64(offset))
             address = self._appliance.call("pread", c_void_p, *wanted, ctypes.byref(length))
             offset += length.value
             yield _taken(address, length.value)
 
 
 def _entry(name: bytes, stat: Any) -> Entry | None:
-    return entry_of(name, *(stat[place] for place in (_MODE, _SIZE, _MTIME, _UID, _GID)))
+    return entry_of(name, *(stat[place] for place in (_MODE, _SIZE, _MTIME, _UID, _GID, _BLOCKS)))

@@ -5,12 +5,13 @@
 from __future__ import annotations
 
 import codecs
+import errno
 import os
 from collections.abc import Iterable, Iterator
 
 from kvorum.file_restore.reader.protocol import PIECE_BYTES, Entry, OpenContainer, OpenDisks
 from kvorum.file_restore.reader.server import Server
-from kvorum.file_restore.reader.tree import Parts, Tree, entry_of, joined
+from kvorum.file_restore.reader.tree import Parts, Range, Tree, entry_of, joined
 
 
 class MountedTree(Tree):
@@ -26,7 +27,13 @@ class MountedTree(Tree):
         except FileNotFoundError:
             return None
         return entry_of(
-            path[-1], found.st_mode, found.st_size, int(found.st_mtime), found.st_uid, found.st_gid
+            path[-1],
+            found.st_mode,
+            found.st_size,
+            int(found.st_mtime),
+            found.st_uid,
+            found.st_gid,
+            found.st_blocks,
         )
 
     def entries(self, folder: Parts) -> Iterable[Entry]:
@@ -41,10 +48,22 @@ class MountedTree(Tree):
     def link(self, path: Parts) -> bytes:
         return os.readlink(self._top + joined(path))
 
-    def read(self, path: Parts, size: int) -> Iterator[bytes]:
+    def read(self, path: Parts, size: int, offset: int = 0) -> Iterator[bytes]:
         with open(self._top + joined(path), "rb") as file:
-            while piece := file.read(PIECE_BYTES):
+            file.seek(offset)
+            while piece := file.read(min(size, PIECE_BYTES)):
+                size -= len(piece)
                 yield piece
+
+    def data_ranges(self, path: Parts, size: int) -> Iterator[Range]:
+        with open(self._top + joined(path), "rb", buffering=0) as file:
+            try:
+                while True:
+                    start = file.seek(file.tell(), os.SEEK_DATA)
+                    yield start, file.seek(start, os.SEEK_HOLE) - start
+            except OSError as error:
+                if error.errno != errno.ENXIO:  # no more data follows
+                    raise
 
 
 def _open(request: OpenDisks | OpenContainer) -> Tree:

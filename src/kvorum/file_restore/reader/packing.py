@@ -5,34 +5,40 @@ from __future__ import annotations
 import io
 import posixpath
 import stat
+import struct
 import tarfile
 import time
 import zipfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from typing import Any
 
 import zstandard
 
 from kvorum.core import plain_text
-from kvorum.file_restore.reader.tree import Member, Parts, Unreadable, joined, quoted
+from kvorum.file_restore.reader.tree import Member, Parts, Range, Sparse, Unreadable, joined, quoted
 
 _ZIP_TIMES = (315_532_800, 4_354_819_199)
 """The years 1980 to 2107."""
+_MAX_RANGES = 500_000
+"""A file with more parts loses its holes, because their list would take too much memory."""
 
 
 def content(member: Member) -> Iterator[bytes]:
     """Yields a file's bytes. Raises ``Unreadable`` unless they have the promised size."""
-    rest = member.entry.size
-    for piece in member.data:
+    return _exactly(member.entry.size, member.data, member.path)
+
+
+def _exactly(rest: int, pieces: Iterable[bytes], path: Parts) -> Iterator[bytes]:
+    for piece in pieces:
         if (rest := rest - len(piece)) < 0:
             break
         yield piece
     if rest:
-        raise Unreadable(f"{quoted(member.path)} is damaged: its size is wrong; choose another time")
+        raise Unreadable(f"{quoted(path)} is damaged: its size is wrong; choose another time")
 
 
 def as_tar(members: Iterable[Member]) -> Iterator[bytes]:
-    """Yields a tar archive with owners, modes and times."""
+    """Yields a tar archive with owners, modes, times and holes."""
     for member in members:
         entry, info = member.entry, tarfile.TarInfo(_text(b"/".join(member.path)) or ".")
         info.mode, info.uid, info.gid, info.mtime = entry.mode, entry.uid, entry.gid, entry.mtime
@@ -44,11 +50,50 @@ def as_tar(members: Iterable[Member]) -> Iterator[bytes]:
             info.type, info.linkname = tarfile.LNKTYPE, _text(b"/".join(member.same_as))
         else:
             info.size = entry.size
-        yield info.tobuf(tarfile.GNU_FORMAT, "utf-8")
-        if info.isreg():
-            yield from content(member)
-            yield bytes(-info.size % tarfile.BLOCKSIZE)
+        if member.sparse and (ranges := (yield from _ranges(member.sparse, entry.size))):
+            info.size = sum(length for _, length in ranges)
+            yield from _sparse_header(info, ranges, entry.size)
+            for offset, length in ranges:
+                yield from _exactly(length, member.sparse.read(length, offset), member.path)
+        else:
+            yield info.tobuf(tarfile.GNU_FORMAT, "utf-8")
+            yield from content(member) if info.isreg() else ()
+        yield bytes(-info.size % tarfile.BLOCKSIZE)
     yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def _ranges(file: Sparse, size: int) -> Generator[bytes, None, list[Range]]:
+    """Returns a file's data and its end, or nothing if tar can't take that. Yields empty pieces meanwhile."""
+    ranges, end = list[Range](), 0
+    for offset, length in file.ranges:
+        yield b""
+        if not length:
+            continue
+        is_aligned = not (offset | end) % tarfile.BLOCKSIZE
+        if not (is_aligned and end <= offset < offset + length <= size and len(ranges) < _MAX_RANGES):
+            return []
+        start, end = ranges.pop()[0] if ranges and offset == end else offset, offset + length
+        ranges.append((start, end - start))
+    return [*ranges, (size, 0)]
+
+
+def _sparse_header(info: tarfile.TarInfo, ranges: list[Range], size: int) -> Iterator[bytes]:
+    """tarfile can't write this header. See "Old GNU Format" in the appendix of GNU tar's manual."""
+
+    def number(value: int) -> bytes:
+        return b"%011o\0" % value if value < 8**11 else b"\x80" + value.to_bytes(11)
+
+    def table(start: int, count: int) -> bytes:
+        rows = b"".join(number(value) for each in ranges[start : start + count] for value in each)
+        return rows.ljust(24 * count, b"\0") + bytes([start + count < len(ranges)])
+
+    info.type = tarfile.GNUTYPE_SPARSE
+    blocks = bytearray(info.tobuf(tarfile.GNU_FORMAT, "utf-8"))
+    header = memoryview(blocks)[-tarfile.BLOCKSIZE :]  # a long name comes before it
+    header[386:495], header[148:156] = table(0, 4) + number(size), b" " * 8
+    header[148:155] = b"%06o\0" % sum(header)
+    yield bytes(blocks)
+    yield from (table(start, 21).ljust(tarfile.BLOCKSIZE, b"\0") for start in range(4, len(ranges), 21))
 
 
 def compressed(pieces: Iterable[bytes]) -> Iterator[bytes]:
@@ -81,6 +126,8 @@ def as_zip(members: Iterable[Member]) -> Iterator[bytes]:
                 link = posixpath.relpath(joined(member.same_as), joined(member.path[:-1]))
             at = time.gmtime(sorted((*_ZIP_TIMES, entry.mtime))[1])
             info = zipfile.ZipInfo(_zip_name(member.path) + "/" * entry.is_folder, at[:6])
+            if 0 <= entry.mtime < 1 << 31:  # without Info-ZIP's extended timestamp, the time counts as local
+                info.extra = struct.pack("<HHBi", 0x5455, 5, 1, entry.mtime)
             type = stat.S_IFDIR if entry.is_folder else stat.S_IFLNK if link else stat.S_IFREG
             info.external_attr = (type | entry.mode & 0o777) << 16
             if type == stat.S_IFREG:

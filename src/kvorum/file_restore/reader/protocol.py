@@ -32,6 +32,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     mode: int = 0o755
     uid: int = 0
     gid: int = 0
+    has_holes: bool = False
 
     @property
     def is_folder(self) -> bool:
@@ -44,6 +45,8 @@ class OpenDisks(msgspec.Struct, frozen=True, tag=True):
     appliance: str
     socket: str
     keys: list[str]
+    others: list[str] = []
+    """The keys of the VM's disks that the source leaves out."""
 
 
 class OpenContainer(msgspec.Struct, frozen=True, tag=True):

@@ -25,10 +25,20 @@ from kvorum.file_restore.reader.protocol import (
     Request,
     framed,
 )
-from kvorum.file_restore.reader.tree import Member, Parts, Tree, Unreadable, is_within, parts_of, quoted
+from kvorum.file_restore.reader.tree import (
+    ONLY_WINDOWS,
+    Member,
+    Parts,
+    Tree,
+    Unreadable,
+    is_within,
+    parts_of,
+    quoted,
+)
 
 _TURN_S = 1.0
 """After this time, a piece is sent although it is not full."""
+_MAX_NAMED = 10
 _DECODER = msgspec.msgpack.Decoder(Request)
 
 
@@ -39,7 +49,8 @@ class Server:
 
     def __init__(self, open_tree: Callable[[OpenDisks | OpenContainer], Tree]) -> None:
         self._open_tree = open_tree
-        self._transfers: dict[str, Iterator[bytes]] = {}
+        self._transfers: dict[str, tuple[Iterator[bytes], list[str]]] = {}
+        """Each transfer's pieces, and the warnings that follow the last one."""
 
     def run(self) -> None:
         """Answer until the input ends."""
@@ -86,12 +97,15 @@ class Server:
         if entry.is_folder and not any(path or each.type != "v" for each in tree.children(path)):
             tree.check_present(path)
 
+        late: list[str] = []
+
         def renamed(inner: Parts) -> Parts:
-            return (*(wanted if is_whole else wanted[-1:]), *inner[len(path) :])
+            # Without the dot, a name such as "BZh" would make the stream look compressed.
+            return (*((b".", *wanted) if is_whole else wanted[-1:]), *inner[len(path) :])
 
         members = (
             each._replace(path=renamed(each.path), same_as=each.same_as and renamed(each.same_as))
-            for each in tree.members(path, entry)
+            for each in _noting_unreadable(tree.members(path, entry), late)
         )
         if is_whole:
             pieces = packing.as_tar(members)
@@ -101,20 +115,33 @@ class Server:
             pieces = packing.as_zip(members)
         else:
             pieces = packing.compressed(packing.as_tar(members))
-        self._transfers[request.id] = pieces
+        self._transfers[request.id] = pieces, late
         warnings = [f"{quoted(point)} {why}" for point, why in tree.lacking.items() if is_within(point, path)]
         return Answer(entries=[entry], warnings=warnings)
 
     def _read(self, id: str) -> Answer:
-        if (pieces := self._transfers.pop(id, None)) is None:  # a failed transfer must not seem complete
+        if id not in self._transfers:
             raise Unreadable("the transfer has ended; start it again")
+        pieces, late = self._transfers.pop(id)  # a failed transfer must not seem complete
         data, deadline = bytearray(), time.monotonic() + _TURN_S
         for piece in pieces:
             data += piece
             if len(data) >= PIECE_BYTES or time.monotonic() > deadline:
-                self._transfers[id] = pieces
+                self._transfers[id] = pieces, late
                 return Answer(data=bytes(data))
-        return Answer(data=bytes(data), is_last=True)
+        return Answer(data=bytes(data), is_last=True, warnings=late)
+
+
+def _noting_unreadable(members: Iterator[Member], warnings: list[str]) -> Iterator[Member]:
+    count = 0
+    for member in members:
+        if member.link.startswith(ONLY_WINDOWS) and (count := count + 1) <= _MAX_NAMED:
+            warnings.append(
+                f"only Windows can read {quoted(member.path)}, so the copy has a link in its place"
+            )
+        yield member
+    if count > _MAX_NAMED:
+        warnings.append(f"the same applies to {count - _MAX_NAMED} more")
 
 
 def _rank(entry: Entry) -> tuple[bool, bool, bytes]:

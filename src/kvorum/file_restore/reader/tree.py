@@ -4,20 +4,34 @@ from __future__ import annotations
 
 import stat
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from kvorum.core.errors import KvorumError
-from kvorum.file_restore.reader.protocol import MAX_PATH_BYTES, Entry, EntryType, shown
+from kvorum.file_restore.reader.protocol import MAX_PATH_BYTES, PIECE_BYTES, Entry, EntryType, shown
 
 Parts = tuple[bytes, ...]
 """A path, as the names from the top."""
+Range = tuple[int, int]
+"""An offset and a length in a file."""
+ONLY_WINDOWS = b"unsupported reparse "
+"""NTFS-3G shows a file that it can't read, such as one of OneDrive, as a link that begins with this."""
 _MAX_LINKS = 40
+_HOLE = bytes(64 << 10)
 _TYPES: dict[int, EntryType] = {stat.S_IFREG: "f", stat.S_IFDIR: "d", stat.S_IFLNK: "l"}
 
 
 class Unreadable(KvorumError):
     """Files can't be read. The message is a sentence for the user."""
+
+
+class Sparse(NamedTuple):
+    """Reads a file without its holes. An empty range only gives other requests a turn."""
+
+    ranges: Iterable[Range]
+    read: Callable[[int, int], Iterable[bytes]]
+    """Takes a length and an offset. The ranges must be read in their order."""
 
 
 class Member(NamedTuple):
@@ -29,6 +43,8 @@ class Member(NamedTuple):
     link: bytes = b""
     same_as: Parts = ()
     """For a hard link: the earlier member that had the data."""
+    sparse: Sparse | None = None
+    """Can be read instead of ``data``."""
 
 
 def parts_of(path: bytes) -> Parts:
@@ -47,11 +63,14 @@ def is_within(path: Parts, folder: Parts) -> bool:
     return path[: len(folder)] == folder
 
 
-def entry_of(name: bytes, mode: int, size: int, mtime: int, uid: int, gid: int) -> Entry | None:
-    """Returns an entry, or ``None`` for a device, a socket or a pipe."""
+def entry_of(
+    name: bytes, mode: int, size: int, mtime: int, uid: int, gid: int, blocks: int | None = None
+) -> Entry | None:
+    """Returns an entry, or ``None`` for a device, a socket or a pipe. The numbers are those of stat(2)."""
     if (type := _TYPES.get(stat.S_IFMT(mode))) is None:
         return None
-    return Entry(name, type, size if type == "f" else 0, mtime, stat.S_IMODE(mode), uid, gid)
+    has_holes = blocks is not None and size - blocks * 512 >= PIECE_BYTES
+    return Entry(name, type, size if type == "f" else 0, mtime, stat.S_IMODE(mode), uid, gid, has_holes)
 
 
 class Tree(ABC):
@@ -77,8 +96,18 @@ class Tree(ABC):
         """Returns the target of a symbolic link."""
 
     @abstractmethod
-    def read(self, path: Parts, size: int) -> Iterator[bytes]:
-        """Yields a file's content in pieces."""
+    def read(self, path: Parts, size: int, offset: int = 0) -> Iterator[bytes]:
+        """Yields ``size`` bytes of a file in pieces. Only a file that ``has_holes`` gets an ``offset``."""
+
+    def data_ranges(self, path: Parts, size: int) -> Iterator[Range]:
+        """Yields the parts of a file that are no holes, in order. By default, this looks for zeros."""
+        offset = 0
+        for piece in self.read(path, size):
+            for start in range(0, len(piece), len(_HOLE)):
+                block = piece[start : start + len(_HOLE)]
+                yield offset + start, 0 if block == _HOLE else len(block)
+            offset += len(piece)
+        yield offset, size - offset  # reading this part reports a file that ends early
 
     def children(self, folder: Parts) -> Iterator[Entry]:
         """Like ``entries``, but refuses the names and loops that only a damaged file system has."""
@@ -94,7 +123,10 @@ class Tree(ABC):
         while waiting:
             path, entry = waiting.pop()
             if entry.type == "f":
-                yield Member(path, entry, self.read(path, entry.size))
+                sparse = Sparse(self.data_ranges(path, entry.size), partial(self.read, path))
+                yield Member(
+                    path, entry, self.read(path, entry.size), sparse=sparse if entry.has_holes else None
+                )
             elif entry.type == "l":
                 yield Member(path, entry, link=self.link(path))
             else:
@@ -112,10 +144,14 @@ class Tree(ABC):
             if not trail[-1].is_folder or (entry := self.find(path)) is None:
                 self.check_present(path)
                 raise Unreadable(f"{quoted(path)} does not exist; check the path, or choose another time")
+            if (target := self.link(path) if entry.type == "l" else b"").startswith(ONLY_WINDOWS):
+                raise Unreadable(
+                    f"only Windows can read {quoted(path)}; restore or clone the whole VM instead"
+                )
             if entry.type == "l" and (rest or follows_last):
                 if (links := links + 1) > _MAX_LINKS:
                     raise Unreadable(f"{quoted(wanted)} is a loop of links; choose another path")
-                rest[:0] = parts_of(target := self.link(path))
+                rest[:0] = parts_of(target)
                 trail = trail[:top] if target.startswith(b"/") else trail
             else:
                 trail.append(entry)

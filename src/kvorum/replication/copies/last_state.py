@@ -424,6 +424,7 @@ class LastStates(Keeper):
                     f"old disks; stop it there "
                     f"({self._manager.type_of(request.vmid).command} stop {request.vmid})"
                 )
+            await self._receiver.replicas.release(job, is_urgent=True)
             self._conversions[job] = asyncio.create_task(
                 self._convert_to_replica(record, request), name=f"last state {job}"
             )
@@ -434,6 +435,8 @@ class LastStates(Keeper):
                 f"node '{self._manager.store.node}' is still saving the disks that "
                 f"{self._manager.label(request.vmid)} had there; the job tries again later"
             )
+        # A reader that came meanwhile may have the old disks themselves open, which the run overwrites.
+        await self._receiver.replicas.release(job, is_urgent=True)
         del self._conversions[job]
         await task
 
