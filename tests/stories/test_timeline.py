@@ -12,7 +12,9 @@ from three_nodes import ThreeNodes, until
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.lifecycle import power as lifecycle
+from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
+from kvorum.storage.model import StorageStatus
 from kvorum.timeline import reader
 
 PATH = "/kvorum/guests/100/timeline"
@@ -74,6 +76,14 @@ async def test_a_running_guest_goes_back_to_a_last_state_on_another_node(three_n
     await nodes.manage(100)
     (state,) = (each for each in (await nodes.call("GET", PATH))["entries"] if each["kind"] == "last-state")
     assert state["copy"]["size"]
+
+    async def refuse(*_: Any, **__: Any) -> None:
+        raise KvorumError("no space")
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(KvorumError, match="no space") as raised:
+        patch.setattr(Recoveries, "_volumes_of", refuse)
+        await act(nodes, "go-back", "last-state")
+    assert (nodes.runs_on(100), nodes.read(100)) == ("n2", 7), str(raised.value)
     await act(nodes, "go-back", "last-state")
     assert (nodes.runs_on(100), nodes.read(100)) == ("n1", 8)
 
@@ -112,6 +122,14 @@ async def test_a_guest_runs_on_if_its_restore_is_refused_or_fails(three_nodes: T
     await grant(nodes, "/vms/100", "Restorer", is_new=True)
     with pytest.raises(PermissionDenied, match=r"VM\.PowerMgmt"):
         await nodes.call("POST", "/nodes/n1/qemu", request, user="anna@pve")
+
+    async def full(storage: str) -> StorageStatus:
+        return StorageStatus(total=1 << 30, used=1 << 30, avail=0)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(nodes["n1"].service(Storages).space, "_status", full)
+        task = await nodes.wait(await nodes.call("POST", "/nodes/n1/qemu", request))
+    assert "MiB free" in task.status and "shutting" not in task.log
     assert nodes.runs_on(100) == "n1"
     (file,) = nodes.root.glob("n1/**/dump/*.vma")
     file.write_bytes(file.read_bytes()[:-40])

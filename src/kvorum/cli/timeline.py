@@ -133,6 +133,8 @@ class _Planner:
             count = sum("snapshot" in each for each in self._timeline["entries"])
             loss = "All later changes of its disks and settings are lost"
             loss += f", and so are its snapshots ({count})." if count else "."
+            if keys := ", ".join(entry.get("detaches", ())):
+                loss += f" Backups leave out {keys}: that data stays, but you must attach it again."
             call = self._restore(
                 home or self._node, {"vmid": self._vmid, "force": str(int(bool(home))), **power}
             )

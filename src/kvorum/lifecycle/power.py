@@ -8,6 +8,7 @@ request to HA.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
@@ -94,7 +95,11 @@ async def switched_off(
     has_run = wanted and await switch_off(manager, vmid, who, log)
     try:
         yield
-    except KvorumError:
+    except asyncio.CancelledError:
+        if has_run:
+            log.warn(f"{manager.label(vmid)} was shut down for this task, and stays off")
+        raise
+    except Exception:
         try:
             if has_run and not manager.registry.lock(vmid):
                 log.line(f"starting {manager.label(vmid)} again")

@@ -177,13 +177,17 @@ class Space:
             share &= self._promised
         return statuses
 
-    @contextlib.asynccontextmanager
-    async def reserve(self, needs: Collection[Need]) -> AsyncIterator[Room]:
-        """Keep space for new volumes while the ``with`` block runs. Raises ``NoSpace`` if they don't fit."""
+    async def check(self, needs: Collection[Need]) -> Statuses:
+        """Raise ``NoSpace`` unless new volumes would fit now."""
         statuses = await self.look(need.storage for need in needs)
         if sentences := refusals(needs, statuses, self._promised, self.node()):
             raise NoSpace("; ".join(sentences))
-        room = Room(self, needs, statuses)
+        return statuses
+
+    @contextlib.asynccontextmanager
+    async def reserve(self, needs: Collection[Need]) -> AsyncIterator[Room]:
+        """Keep space for new volumes while the ``with`` block runs. Raises ``NoSpace`` if they don't fit."""
+        room = Room(self, needs, await self.check(needs))
         self._shares[room] = _sums(needs)
         self._promised.update(self._shares[room])
         try:

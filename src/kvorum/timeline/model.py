@@ -57,6 +57,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the guest's disks can be rolled back to the copy. Otherwise the guest moves to the copy."""
     earlier: bool | None = None
     """Whether the entry is of another guest that had this id."""
+    detaches: list[str] | None = None
+    """The VM's disks that backups leave out. After going back, the VM is without them."""
 
 
 class Unseen(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,6 +111,8 @@ def of_copies(rows: Sequence[CopyRow], config: GuestConfig | None) -> list[Entry
         actions: list[Action] = (
             ["clone", "files"] if is_foreign or is_present else ["go-back", "clone", "files"]
         )
+        if row.get("remark") == "in-sync":
+            actions.remove("files")  # they would be those of its last restore point, which has its own entry
         is_needed = row.get("primary") or (kind == "replica" and has_job)
         entry = Entry(
             id=row["copy"], kind="restore-point" if kind == "replica" else kind, time=row.get("time", 0),
@@ -121,7 +125,9 @@ def of_copies(rows: Sequence[CopyRow], config: GuestConfig | None) -> list[Entry
     return entries
 
 
-def of_backups(found: Iterable[tuple[Place, Volume]], home: str, type: GuestType | None) -> list[Entry]:
+def of_backups(
+    found: Iterable[tuple[Place, Volume]], home: str, type: GuestType | None, detaches: Sequence[str] = ()
+) -> list[Entry]:
     """Returns one entry for each backup, with all its places. ``home`` is the guest's node."""
     twins: dict[tuple[str, bool], list[tuple[Place, Volume]]] = {}
     for place, volume in found:
@@ -141,10 +147,16 @@ def of_backups(found: Iterable[tuple[Place, Volume]], home: str, type: GuestType
             id=id, kind="backup", time=min(volume.ctime for volume in volumes), places=places,
             actions=actions if all(place.protected for place in places) else [*actions, "delete"],
             size=volumes[0].size, notes=next((each.notes for each in volumes if each.notes), None),
-            earlier=is_earlier or None,
+            earlier=is_earlier or None, detaches=list(detaches) or None,
         )  # fmt: skip
         entries.append(entry)
     return entries
+
+
+def detached_by_restore(config: GuestConfig | None) -> list[str]:
+    """Returns the keys of a VM's disks with ``backup=0``. A container keeps such mount points."""
+    disks = config.disks if config and config.type is GuestType.VM else {}
+    return [key for key, disk in disks.items() if not disk.is_cdrom and not disk.flag("backup", True)]
 
 
 def joined(entries: Sequence[Entry]) -> list[Entry]:

@@ -39,7 +39,10 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
         for volume in (answer if isinstance(answer, list) else ())
     ]
     entries = model.of_snapshots(config, home) if config else []
-    entries += model.of_copies(rows, config) + model.of_backups(found, home, config.type if config else None)
+    entries += model.of_copies(rows, config)
+    entries += model.of_backups(
+        found, home, config.type if config else None, model.detached_by_restore(config)
+    )
     unseen = model.unseen_nodes(rows, ctx.store.membership.online)
     absent = {each.node for each in unseen}
     unseen += [each for each in (*skipped, *answers) if isinstance(each, Unseen) and each.node not in absent]

@@ -49,7 +49,7 @@ def test_entries_are_sorted_by_time_and_no_two_share_an_id() -> None:
         ({"kind": "disks", "origin": "primary", "primary": True}, "go-back clone files"),
         ({"origin": "former-job"}, "go-back clone files delete"),
         ({"origin": "set-aside", "remark": "foreign"}, "clone files delete"),
-        ({"remark": "in-sync"}, "clone files"),
+        ({"remark": "in-sync"}, "clone"),
     ],
 )
 def test_a_copy_has_only_the_actions_that_apply(change: dict[str, object], actions: str) -> None:
@@ -82,3 +82,10 @@ def test_a_wrong_or_unconfirmed_action_gets_one_sentence(options: dict[str, str]
     client = mock.Mock(call=lambda *_: listed)
     with mock.patch("sys.stdin", isatty=lambda: False), pytest.raises(CommandFailure, match=message):
         command.prepare(client, command.action_of(options), {"vmid": "100", **options})
+
+
+def test_going_back_to_a_backup_names_the_disks_that_it_detaches() -> None:
+    config = parse_config(100, f"{DISK}scsi1: local:100/vm-100-disk-1.raw,backup=0\nide2: none,media=cdrom\n")
+    entries = model.of_backups([backup("n1")], "n1", config.type, model.detached_by_restore(config))
+    listed: Any = plain(model.Timeline(entries=entries, unseen=[], node="n1", type="qemu"))
+    assert "leave out scsi1: " in command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).text

@@ -2005,6 +2005,7 @@ export interface Answers {
         };
         in_place?: 0 | 1;
         earlier?: 0 | 1;
+        detaches?: Array<string>;
       }>;
       unseen: Array<{
         node?: string;

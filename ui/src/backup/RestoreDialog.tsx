@@ -16,7 +16,9 @@ import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest } from "../tree/model";
 
 interface Props {
-  row: Pick<BackupRow, "node" | "volid" | "vmid" | "ctime" | "earlier">;
+  row: Pick<BackupRow, "node" | "volid" | "vmid" | "ctime" | "earlier"> & {
+    detaches?: readonly string[] | undefined;
+  };
   /** Whether to propose a free id. */
   asClone?: boolean;
   /** All guests of the cluster. */
@@ -113,6 +115,7 @@ function Restore({ row, guests, type, asClone = false, onClose }: Props & { type
               : t.backup.copy}
       </p>
       {replaced && <LostSnapshots guest={replaced} />}
+      {replaced && row.detaches && <p>{t.backup.detaches(row.detaches.join(", "))}</p>}
       {needsTypedId && (
         <Field
           id="typed"

@@ -244,6 +244,8 @@ export const deGuest: Shape<typeof enGuest> = {
     protected: "Sicherung anheften, damit nichts sie löscht",
     restore: "Wiederherstellen",
     shutDownAndRestore: "Herunterfahren und wiederherstellen",
+    detaches: (keys) =>
+      `Sicherungen lassen ${keys} aus: Die Daten bleiben erhalten, müssen aber neu angehängt werden.`,
     losesSnapshots: (count) =>
       count === 1 ? "Auch der Snapshot geht verloren." : `Auch die ${count} Snapshots gehen verloren.`,
     restoreOf: (when) => `Sicherung vom ${when} wiederherstellen`,

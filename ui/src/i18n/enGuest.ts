@@ -240,6 +240,7 @@ export const enGuest = {
     protected: "Pin the backup, so that nothing deletes it",
     restore: "Restore",
     shutDownAndRestore: "Shut down and restore",
+    detaches: (keys: string) => `Backups leave out ${keys}: that data stays, but you must attach it again.`,
     losesSnapshots: (count: number) =>
       count === 1 ? "Its snapshot is lost too." : `Its ${count} snapshots are lost too.`,
     restoreOf: (when: string) => `Restore the backup of ${when}`,

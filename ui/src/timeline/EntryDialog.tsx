@@ -52,7 +52,7 @@ export function EntryDialog(props: Props) {
     return <Chosen {...props} copy={copy} />;
   }
   if (action === "delete") return <DeleteBackup {...props} />;
-  const row = { node, volid, vmid, ctime: time, earlier: entry.earlier ?? 0 };
+  const row = { node, volid, vmid, ctime: time, earlier: entry.earlier ?? 0, detaches: entry.detaches };
   return <RestoreDialog row={row} guests={cluster.guests} asClone={action === "clone"} onClose={onClose} />;
 }
 

@@ -159,6 +159,8 @@ class Restores:
         for warning in prepared.plan.warnings:
             log.warn(warning)
         restoring = Operation(Kind.RESTORE, vmid, origin, who=who)
+        if options.shutdown and (existing := await self._check_target_vmid(options, may_run=True)):
+            await self._storages.space.check(prepared.needs(own_volumes(existing)))
         off = power.switched_off(self._manager, vmid, who, log, wanted=options.shutdown and options.force)
         async with off, self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)

@@ -160,6 +160,8 @@ class Creation:
         async def run(log: TaskLog) -> None:
             if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):
                 log.line(f"{config.label}: these permissions already exist: {'; '.join(rights)}")
+            if plan.shutdown and plan.replaces is not None:
+                await self._storages.space.check(new.growth(plan.data_bytes, own_volumes(plan.replaces)))
             off = power.switched_off(self._manager, vmid, who, log, wanted=plan.shutdown)
             async with off, self._manager.gate.hold(operation):
                 await self._check_id(plan, operation)

@@ -5,7 +5,9 @@ The methods below ``/kvorum/copies`` work on any node. They find the copy's node
 
 from __future__ import annotations
 
+import contextlib
 import re
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Annotated
 
@@ -14,7 +16,7 @@ from pydantic import Field, field_validator
 
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import HandledBy, ParameterError, unknown_node
+from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_node
 from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
@@ -49,7 +51,7 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.listing import rows_of
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.row import CopyRow
-from kvorum.replication.copies.survey import DISKS, KeptCopy, Survey
+from kvorum.replication.copies.survey import DISKS, KeptCopy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -76,8 +78,9 @@ class HoldingParameters(CopiesParameters):
     node: NodeName
 
 
-class ShutDownParameters(OnBehalf):
+class PowerParameters(OnBehalf):
     vmid: Vmid
+    start: Boolean
 
 
 class CopyParameters(CopiesParameters):
@@ -346,10 +349,8 @@ async def _recover(ctx: Context, p: RecoverParameters) -> Work:
         primaries = ctx.service(FailedPrimaries)
         if gives_up:
             await primaries.give_up(survey, log)
-        if p.shutdown and survey.owner in survey.holdings:
-            with ctx.service(Receiver).replicas.holding(copy.job, copy.id):
-                await _shut_down_on(ctx, survey, log)
-        await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+        async with _switched_off(ctx, p.vmid, copy, log) if p.shutdown else contextlib.nullcontext():
+            await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
         await primaries.end_ha_error(p.vmid, who)
         if p.start and not manager.registry.config(p.vmid).template:
             await power.start(manager, p.vmid, who, log)
@@ -357,32 +358,54 @@ async def _recover(ctx: Context, p: RecoverParameters) -> Work:
     return Work("takeover", str(p.vmid), work)
 
 
-async def _shut_down_on(ctx: Context, survey: Survey, log: TaskLog) -> None:
-    peers, node = ctx.service(Peers), survey.owner
-    log.line(f"shutting {survey.label} down on node '{node}'")
-    path = f"/kvorum/nodes/{node}/copies/{survey.vmid}/shut-down"
-    upid = await peers.call(node, "POST", path, on_behalf_of(ctx.identity))
-    if not (status := await wait_for_task(peers, node, str(upid))).startswith(("OK", "WARNINGS")):
-        raise ReplicationError(f"{survey.label} was not shut down, and keeps its disks: {status}")
+@contextlib.asynccontextmanager
+async def _switched_off(ctx: Context, vmid: int, copy: KeptCopy, log: TaskLog) -> AsyncIterator[None]:
+    """Like ``power.switched_off``, for a guest on any node that is about to switch to ``copy``."""
+    peers, registry = ctx.service(Peers), Registry(ctx.store)
+
+    async def failure_of(*, start: bool) -> str:
+        path = f"/kvorum/nodes/{node}/copies/{vmid}/power"
+        request = {"start": int(start), **on_behalf_of(ctx.identity)}
+        try:
+            status = await wait_for_task(peers, node, str(await peers.call(node, "POST", path, request)))
+        except KvorumError as error:
+            return str(error)
+        return "" if status.startswith(("OK", "WARNINGS")) else status
+
+    with ctx.service(Receiver).replicas.holding(copy.job, copy.id):
+        survey = await ctx.service(Inventory).survey(vmid)
+        node, label = survey.owner, survey.label
+        if has_run := node in survey.holdings and survey.holdings[node].runs:
+            log.line(f"shutting {label} down on node '{node}'")
+            if reason := await failure_of(start=False):
+                raise ReplicationError(f"{label} was not shut down, and keeps its disks: {reason}")
+    try:
+        yield
+    except Exception:
+        if has_run and registry.owner(vmid) == node:
+            log.line(f"starting {label} again")
+            if reason := await failure_of(start=True):
+                log.warn(f"{label} stays off: {reason}")
+        raise
 
 
 @method(
     "POST",
-    "/kvorum/nodes/{node}/copies/{vmid}/shut-down",
+    "/kvorum/nodes/{node}/copies/{vmid}/power",
     permission=NodeOnly(),
     where=Where.NODE,
     protected=True,
     task=True,
 )
-async def shut_down(ctx: Context, p: ShutDownParameters) -> Work:
-    """Shut a VM down for a user, so that it can start from a copy."""
+async def set_power(ctx: Context, p: PowerParameters) -> Work:
+    """Shut a VM down for a user before its switch to a copy, or start it again if that has failed."""
     manager, user = ctx.service(GuestManager), p.context(ctx)
     user.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
 
     async def work(log: TaskLog) -> None:
-        await power.switch_off(manager, p.vmid, user.identity.name, log)
+        await (power.start if p.start else power.switch_off)(manager, p.vmid, user.identity.name, log)
 
-    return Work(f"{manager.type_of(p.vmid).tasks}shutdown", str(p.vmid), work)
+    return Work(manager.type_of(p.vmid).tasks + ("start" if p.start else "shutdown"), str(p.vmid), work)
 
 
 async def copy_to_take_over(
