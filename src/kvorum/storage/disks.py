@@ -20,7 +20,7 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.storage.errors import NoVolume, StorageError
+from kvorum.storage.errors import NameInUse, NoVolume, StorageError
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.images.operations import Progress
 from kvorum.storage.kind import OnReserve, ignore_reservation
@@ -251,7 +251,12 @@ class DiskStorage(Allocation):
                 volume = volume_for(number)
                 if not any_number and self._exists(volume):
                     raise StorageError(f"volume '{volume}' already exists")
-                on_reserve(volume)
+                try:
+                    on_reserve(volume)
+                except NameInUse:
+                    if any_number:
+                        continue
+                    raise
                 try:
                     claim(volume)
                 except FileExistsError:

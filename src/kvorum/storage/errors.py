@@ -5,6 +5,7 @@ KvorumError
     ├── StorageConfigError  500, storage.cfg has an error; names file, line, key and allowed values
     ├── VolumeNeeded        500, a disk was not removed, because somebody needs it (in ``claims``)
     ├── NoVolume            500, the volume does not exist
+    ├── NameInUse           500, a new disk must not get the name of a missing one
     ├── NotADiskImage       500, a file for import is not a disk image, or refers to other files
     ├── UnknownContent      500, a volume was not opened, because it holds something unexpected
     ├── UnreadableImage     500, a read of an image failed, so its content is unknown
@@ -28,6 +29,10 @@ class StorageConfigError(StorageError):
 
 class NoVolume(StorageError):
     """The volume does not exist."""
+
+
+class NameInUse(StorageError):
+    """A new disk must not get this name, although the storage has no such volume."""
 
 
 class NotADiskImage(StorageError):

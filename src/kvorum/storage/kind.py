@@ -46,7 +46,8 @@ OnReserve: TypeAlias = Callable[[VolumeId | None], None]
 """A callback that receives a volume's id just before the volume is created, so the id can be saved.
 
 If another operation creates that volume first, the callback is called again with ``None``. It must then
-forget the id. The callback runs in a thread and may block.
+forget the id. If it raises ``NameInUse``, the storage tries the next number. The callback runs in a thread
+and may block.
 """
 
 

@@ -28,6 +28,7 @@ from kvorum.core.paths import Paths
 from kvorum.storage import StorageConfig, StorageError, StorageKind, Storages
 from kvorum.storage.activation import Activation
 from kvorum.storage.disks import DiskStorage
+from kvorum.storage.errors import NameInUse
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.protocol import has_file
@@ -540,3 +541,11 @@ async def test_two_exports_of_one_file_system_both_get_their_folders(
         options = {"server": "nas", "export": f"/{name}", "path": str(tmp_path / name), "content": "iso"}
         await NfsStorage(entry_of("nfs", name, options), mounts).activate()
         assert (tmp_path / name / "template/iso").is_dir()
+
+
+async def test_a_name_in_use_is_skipped(kind: StorageKind) -> None:
+    def on_reserve(volume: VolumeId | None) -> None:
+        if "disk-0" in str(volume):
+            raise NameInUse("in use")
+
+    assert "vm-100-disk-1" in str(await kind.allocate(100, MIB, on_reserve=on_reserve))

@@ -8,6 +8,7 @@ import re
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from built import Nobody, add_participant
@@ -258,6 +259,24 @@ async def test_a_restore_that_fails_leaves_nothing(tmp_path: Path, error: BaseEx
             await fails_at(world, WRITES, lambda world: world.restore(force=True), failing_write, error)
         await world.next_daemon()
         world.assert_sound()
+
+
+async def test_new_disks_do_not_get_the_names_of_lost_ones(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=False)
+    await world.restore()
+    lost = {*world.root.rglob("vm-100-disk-*")}
+    assert lost
+    for file in lost:
+        file.unlink()
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(BackupError, match="cut off"):
+        patch.setattr(
+            "kvorum.backup.restore.restore.client.extract", AsyncMock(side_effect=BackupError("cut off"))
+        )
+        await world.restore(force=True)
+    assert not [*world.root.rglob("vm-100-disk-*")], "the VM could start from a half-written disk"
+    await world.restore(force=True)
+    assert not any(file.exists() for file in lost)
 
 
 async def test_a_damaged_archive_is_reported_and_the_guest_stays(tmp_path: Path) -> None:

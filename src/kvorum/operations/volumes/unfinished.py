@@ -43,6 +43,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.origins import earlier_volumes
 from kvorum.storage import Storages, names
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.errors import NameInUse
 from kvorum.storage.names import is_own
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Revision
@@ -205,6 +206,7 @@ class VolumeOperation:
         self.intent = intent
         self.note = note
         self._check_name = check_name
+        self._old_volumes = note.volumes
         self.holder = ""
         """The holder of the operation's claims on its volumes (see ``Volumes.remove``)."""
         self.is_finished = False
@@ -224,6 +226,10 @@ class VolumeOperation:
         """
         if volume is not None:
             self._check_name(volume)
+            # The configuration still names a lost disk, so a half-written namesake would outlast a failure.
+            # A cloud-init drive has only one possible name, and holds no data of the guest.
+            if str(volume) in self._old_volumes and not names.is_cloudinit_volume(volume):
+                raise NameInUse(f"can't create '{volume}', because {self.note.label} still names it")
         recorded = self.note.volumes
         volumes = recorded[:-1] if volume is None else (*recorded, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))

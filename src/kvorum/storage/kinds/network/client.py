@@ -14,7 +14,7 @@ from typing import Any
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.storage.errors import StorageError
+from kvorum.storage.errors import NameInUse, StorageError
 from kvorum.storage.images.operations import Progress
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.network import worker
@@ -76,7 +76,7 @@ def _record_reservation(on_reserve: Callable[[VolumeId | None], None], volume: V
     try:
         on_reserve(volume)
     except (KvorumError, OSError) as error:
-        return Reserved(str(error))
+        return Reserved(str(error), isinstance(error, NameInUse))
     return Reserved()
 
 

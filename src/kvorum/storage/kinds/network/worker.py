@@ -32,7 +32,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import kind
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.errors import StorageError
+from kvorum.storage.errors import NameInUse, StorageError
 from kvorum.storage.images import operations
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import Part, Source
@@ -91,6 +91,7 @@ class Reserved:
     """The daemon's answer to ``Reserving``. ``error`` is empty if the volume was recorded."""
 
     error: str = ""
+    is_in_use: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,8 +191,8 @@ class _DaemonConnection:
     def on_reserve(self, volume: VolumeId | None) -> None:
         """Send a volume's id to the daemon, and wait until the daemon has recorded it. This call blocks."""
         self.send(Reserving(volume))
-        if error := self._answers.get().error:
-            raise StorageError(error)
+        if (answer := self._answers.get()).error:
+            raise (NameInUse if answer.is_in_use else StorageError)(answer.error)
 
     def progress(self, fraction: float) -> None:
         """Send the completed fraction to the daemon."""
