@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.node.disks import guard, inventory
+from kvorum.node.disks import guard, inventory, mount_units
 from kvorum.node.disks.inventory import disks
 from kvorum.node.disks.tools import DiskError, Missing, Tools
 
@@ -145,3 +145,16 @@ async def test_the_disk_of_a_storage_s_volume_group_is_not_idle(
                 await guard.require_idle(tools, store, device, None)
         else:
             assert (await guard.require_idle(tools, store, device, None))["devpath"] == device
+
+
+def test_the_name_of_a_directory_is_free_again_when_its_disk_is_gone(tmp_path: Path) -> None:
+    is_taken = partial(mount_units.is_taken, "my-data", tmp_path, tmp_path)
+    unit = tmp_path / mount_units.unit_name("my-data")
+    assert not is_taken()
+    for source in ("/dev/null", "nas:/export", "UUID=1"):
+        unit.write_text(f"[Mount]\nWhat={source}\n")
+        assert is_taken()
+    unit.write_text(mount_units.render("my-data", "dead", "ext4"))
+    assert not is_taken()
+    (tmp_path / "my-data/images").mkdir(parents=True)
+    assert is_taken()

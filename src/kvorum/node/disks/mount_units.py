@@ -40,3 +40,14 @@ def directories(units: Path = UNITS) -> list[Directory]:
         path, device, kind, options = (keys.get(key, "") for key in ("Where", "What", "Type", "Options"))
         rows.append({"unitfile": str(file), "path": path, "device": device, "type": kind, "options": options})
     return rows
+
+
+def is_taken(name: str, units: Path = UNITS, root: Path = ROOT) -> bool:
+    """Returns whether a directory has this name. Blocks on the disk.
+
+    A unit whose disk is gone does not count, because the new disk needs the dead one's name.
+    """
+    path, unit = root / name, str(units / unit_name(name))
+    devices = [Path(row["device"]) for row in directories(units) if row["unitfile"] == unit]
+    has_source = any(not device.is_relative_to("/dev/disk") or device.exists() for device in devices)
+    return has_source or path.is_mount() or any(path.glob("*"))

@@ -126,9 +126,8 @@ async def make_directory(ctx: Context, p: NewDirectory) -> Work:
     """Make a file system on an empty disk, and mount it at /mnt/pve/NAME now and at every boot."""
     path = mount_units.ROOT / p.name
 
-    def is_taken() -> bool:
-        unit = mount_units.UNITS / mount_units.unit_name(p.name)
-        return unit.exists() or path.is_mount() or any(path.glob("*"))
+    async def is_taken() -> bool:
+        return await asyncio.to_thread(mount_units.is_taken, p.name)
 
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
         await changes.make_directory(p.name, devices[0], p.filesystem, log)
@@ -139,9 +138,7 @@ async def make_directory(ctx: Context, p: NewDirectory) -> Work:
         "content": "images,rootdir,vztmpl,iso,backup,import,snippets",
     }
     disks = [(p.device, p.serial)]
-    return await _work(
-        ctx, p, "dircreate", disks, ("dir", options), lambda: asyncio.to_thread(is_taken), make
-    )
+    return await _work(ctx, p, "dircreate", disks, ("dir", options), is_taken, make)
 
 
 @method(
