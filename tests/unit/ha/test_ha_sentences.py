@@ -38,4 +38,6 @@ def test_a_failover_never_loses_zero_seconds() -> None:
 def test_a_damaged_disk_is_not_called_a_failed_node() -> None:
     clause = "the last 12 s before a disk on node n1 failed are lost"
     assert loss_clause(12.0, "n1", is_damaged=True) == clause
-    assert clause in failover_message("vm:100", {"node": "n1", "point": 1, "lost": 12.0, "damaged": 1})
+    assert f"at most {clause}" in failover_message(
+        "vm:100", {"node": "n1", "point": 1, "lost": 12.0, "damaged": 1}
+    )

@@ -139,7 +139,7 @@ def failover_message(sid: str, failover: Mapping[str, object]) -> str:
     lost_s, node = float(str(failover["lost"])), failover["node"]
     what = f"a disk on node {node}" if failover.get("damaged") else f"node {node}"
     loss = (
-        f"the last {max(lost_s, 1):.0f} s before {what} failed are lost"
+        f"at most the last {max(lost_s, 1):.0f} s before {what} failed are lost"
         if lost_s
         else f"no write from before the failure on node {node} is lost"
     )
