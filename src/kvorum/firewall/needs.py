@@ -12,14 +12,13 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import psutil
-
 from kvorum.access.files import domains_cfg
 from kvorum.cluster.join import join_token
 from kvorum.core import netlink
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
+from kvorum.core.own_interfaces import own_interfaces
 from kvorum.core.resolver import Resolver
 from kvorum.core.small_files import text_in
 from kvorum.corosync import Configuration, DocumentError
@@ -147,25 +146,12 @@ class Host:
         servers = [server for path in _RESOLVERS for server in Resolver.parse(text_in(path)).servers]
         first, last = map(int, text_in(_PORT_RANGE).split() or Needs().transfer_ports)
         corosync_text = text_in(corosync_folder / "corosync.conf")
-        return cls(tuple(_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
+        return cls(tuple(own_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
 
 
 def address_changes() -> AsyncIterator[None]:
     """Yields whenever an address of this node changes. This is a reconciler's source."""
     return netlink.events(netlink.ROUTE, 0x110)  # RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR: rtnetlink(7)
-
-
-def _interfaces() -> Iterator[Interface]:
-    for entries in psutil.net_if_addrs().values():
-        for entry in entries:
-            if (
-                entry.family in (socket.AF_INET, socket.AF_INET6)
-                and entry.netmask
-                and "%" not in entry.address
-            ):
-                length = int(ipaddress.ip_address(entry.netmask)).bit_count()
-                if not (interface := ipaddress.ip_interface(f"{entry.address}/{length}")).is_loopback:
-                    yield interface
 
 
 def _routed() -> Iterator[str]:

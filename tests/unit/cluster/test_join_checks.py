@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_interface
 from typing import Any
 
 import pytest
@@ -112,3 +113,25 @@ async def test_a_node_that_is_in_no_cluster_is_named() -> None:
     cluster: Any = Cluster(**{"/cluster/config/join": None})
     with pytest.raises(KvorumError, match="n1 did not send the list of nodes"):
         await check_cluster(cluster, "n3", {0: "192.0.2.3"}, None)
+
+
+@pytest.mark.parametrize(
+    ("second", "own", "found"),
+    [
+        ("2001:db8::1", "2001:db8::3/64 10.0.0.3/8", {0: "192.0.2.3", 1: "2001:db8::3"}),
+        ("10.0.0.1", "10.0.1.3/24", {}),
+        ("10.0.0.1", "10.0.0.3/24 10.0.0.4/24", {}),
+        ("192.0.2.101", "", {}),
+        ("n1.example.org", "10.0.0.3/24", {}),
+        ("", "10.0.0.3/24", {}),
+    ],
+)
+async def test_a_node_finds_its_addresses_for_several_links(
+    second: str, own: str, found: dict[int, str]
+) -> None:
+    row = {"name": "n1", "ring0_addr": "192.0.2.1"} | ({"ring1_addr": second} if second else {})
+    cluster: Any = Cluster(**{"/cluster/config/join": {"nodelist": [row]}})
+    links = await peer.default_links(
+        cluster, None, [ip_interface(each) for each in ("192.0.2.3/24", *own.split())]
+    )
+    assert {number: link.address for number, link in links.items()} == found

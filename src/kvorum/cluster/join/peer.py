@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Interface, IPv6Interface, ip_address
 
 from kvorum.cluster.join.admission import (
     JOIN_API_VERSION,
@@ -23,6 +24,7 @@ from kvorum.cluster.join.admission import (
     format_refusals,
     link_mismatch_message,
 )
+from kvorum.cluster.join.link_options import Link
 from kvorum.cluster.join.reachability import Ring, reach_refusals, silent_links
 from kvorum.cluster.join.remote import PORT, RemoteNode
 from kvorum.cluster.qdevice.local import LocalDevice
@@ -80,6 +82,23 @@ async def check_cluster(
     if refusals:
         raise Conflict(format_refusals(refusals)).with_cause(cause)
     return version if isinstance(version, int) else JOIN_API_VERSION
+
+
+async def default_links(
+    remote: RemoteNode, secret: str | None, own: Sequence[IPv4Interface | IPv6Interface]
+) -> dict[int, Link]:
+    """Returns, for each link of the cluster, the one address among ``own`` that is in the link's network.
+
+    The result is empty if the choice is unclear for a link, or if the cluster has only link 0.
+    """
+    found: dict[int, set[str]] = {}
+    for row in (await _information(remote, secret))[1]:
+        for link, address in _ring(row).items():
+            matches = found.setdefault(link, set())
+            with contextlib.suppress(ValueError):  # corosync.conf may have a host name
+                matches.update(str(each.ip) for each in own if ip_address(address) in each.network)
+    links = {link: Link(min(matches)) for link, matches in sorted(found.items()) if len(matches) == 1}
+    return links if len({*links.values()}) == len(found) and found.keys() != {0} else {}
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:

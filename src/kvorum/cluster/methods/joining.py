@@ -21,7 +21,7 @@ from kvorum.cluster.join.guest_import import (
 )
 from kvorum.cluster.join.join_token import new_secret, parse_token
 from kvorum.cluster.join.link_options import Link, addresses, priorities
-from kvorum.cluster.join.peer import RemotePeer, check_cluster, cluster_guests
+from kvorum.cluster.join.peer import RemotePeer, check_cluster, cluster_guests, default_links
 from kvorum.cluster.join.remote import RemoteNode, peer_fingerprint
 from kvorum.cluster.join.vmid_remap import Renumbering, draft, own_guests
 from kvorum.cluster.methods.models import (
@@ -40,6 +40,7 @@ from kvorum.core.errors import (
     ParameterError,
 )
 from kvorum.core.guest_types import GuestType
+from kvorum.core.own_interfaces import own_interfaces
 from kvorum.core.task_lines import detail, result
 from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
@@ -95,10 +96,10 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     commands=(Command("pvecm add", "hostname"),),
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
-    """Join this node to an existing cluster. Give this node's address for each link of the cluster.
+    """Join this node to an existing cluster. Give this node's address for each link, or for none.
 
-    You can omit the address if the cluster has only link 0. The node then finds its address by resolving its
-    own name. A node with only one IPv4 address uses that address.
+    By default, the node uses its only address in each link's network. If the cluster has only link 0, it uses
+    the address of its own name, or its only IPv4 address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -112,13 +113,13 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     if refusals and not p.force:
         raise Conflict(format_refusals(refusals)).with_cause(guests_cause(facts, keep_guests=keeps_guests))
     fingerprint, secret = await _credentials(p)
-    address = await cluster.host.own_address() if 0 not in links else links[0].address
-    warnings = [f"warning: {text}" for text in refusals]
     password = None if secret else p.password
     vms = own_guests(ctx.store, GuestType.VM) if keeps_guests else {}
     containers = own_guests(ctx.store, GuestType.CONTAINER)  # also a forced join keeps them
     guests = vms | containers
     async with RemoteNode(p.hostname, password, fingerprint) as remote:
+        links = links or await default_links(remote, secret, list(own_interfaces()))
+        address = await cluster.host.own_address() if 0 not in links else links[0].address
         ring = addresses(links) or {0: address}
         version = await check_cluster(remote, ctx.store.node, ring, secret, force=p.force)
         taken = await cluster_guests(remote, ctx.store.node, secret) if guests else {}
@@ -144,8 +145,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
     async def run(log: TaskLog) -> None:
         ctx.service(Authentication).keep_root_tickets()
-        for warning in warnings:
-            log.warn(warning)
+        for refusal in refusals:
+            log.warn(f"warning: {refusal}")
         log.line(f"Establishing API connection with host '{p.hostname}'")
         async with RemoteNode(p.hostname, password, fingerprint) as remote:
             log.line(detail("Login succeeded." if secret is None else "The join token is valid."))
