@@ -301,7 +301,7 @@ def test_old_tickets_tokens_and_second_factors_stay_valid(upgraded: UpgradeRecor
     assert world.send("n1", "GET", "/api2/json/version", **headers(login))[0] == 200
 
 
-def test_a_node_of_the_released_version_joins_by_an_old_token_only_after_its_upgrade(
+def test_a_node_joins_by_an_old_token_and_only_the_oldest_release_needs_its_upgrade_first(
     upgraded: UpgradeRecord,
 ) -> None:
     cluster = upgraded.world.cluster
@@ -309,7 +309,8 @@ def test_a_node_of_the_released_version_joins_by_an_old_token_only_after_its_upg
     link = ("--link0", address(cluster.lab, "n4", 0), "--link1", address(cluster.lab, "n4", 1))
     peer = address(cluster.lab, "n1", 0)
     join = ("pvecm", "add", peer, "--token", upgraded.world.join_token, *link)
-    assert "upgrade the older" in cluster.fails("n4", *join)
-    install(cluster, "n4", checkout())
+    if upgraded.release == OLDEST:
+        assert "upgrade the older" in cluster.fails("n4", *join)
+        install(cluster, "n4", checkout())
     cluster.run_ok("n4", *join)
     cluster.settled((*NODES, "n4"))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import gzip
 import io
 import os
 import tarfile
+import zlib
 from pathlib import Path
 
 import pytest
@@ -34,6 +36,10 @@ def test_a_cut_or_changed_archive_is_refused_or_read_as_it_was(tmp_path: Path) -
     damaged = [data[:at] for at in places] + [
         data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :] for at in places
     ]
+    for each in list(damaged):
+        with contextlib.suppress(OSError, EOFError, zlib.error):
+            if gzip.decompress(each) == plain:  # a changed distance can lead to the same bytes
+                damaged.remove(each)
     for each in (*damaged, *(plain[:at] for at in range(512, len(plain.rstrip(b"\0")), 3584))):
         path.write_bytes(each)
         with pytest.raises(KvorumError, match="damaged"):

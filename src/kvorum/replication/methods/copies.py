@@ -80,7 +80,7 @@ class HoldingParameters(CopiesParameters):
 
 class PowerParameters(OnBehalf):
     vmid: Vmid
-    start: Boolean
+    start: Boolean = Field(description="Start the guest, instead of shutting it down.")
 
 
 class CopyParameters(CopiesParameters):
