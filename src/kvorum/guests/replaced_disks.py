@@ -24,14 +24,14 @@ _BACKUPS = "backup-state.json"
 class _Loss(msgspec.Struct, frozen=True, omit_defaults=True):
     """It is stored, so fields may only be added. Times are in Unix seconds."""
 
-    at: int
+    at: float
     volume: str = ""
     """The lost disk, for as long as the guest has it. Its return to the key takes the loss back."""
-    earlier: int = 0
+    earlier: float = 0
     """The time of the key's previous loss."""
 
 
-def times(store: Store, vmid: int) -> dict[str, int]:
+def times(store: Store, vmid: int) -> dict[str, float]:
     """Returns when each key last lost its disk."""
     return {key: loss.at for key, loss in _read(store, vmid).items()}
 
@@ -46,7 +46,7 @@ def following(
     losses = dict(stored)
     for key, volume in old.items():
         if new.get(key) != volume and volume not in moved:
-            losses[key] = _Loss(int(time.time()), volume, stored.get(key, _Loss(0)).at)
+            losses[key] = _Loss(time.time(), volume, stored.get(key, _Loss(0)).at)
     for key, loss in losses.items():
         if new.get(key) == loss.volume:
             losses[key] = _Loss(loss.earlier)

@@ -167,7 +167,7 @@ class Facts:
     """Whether the cluster has other nodes."""
     waived: Sequence[Need] = ()
     """What the user says that the guest does not need. What is set up is judged all the same."""
-    replaced: Mapping[str, int] = field(default_factory=dict)
+    replaced: Mapping[str, float] = field(default_factory=dict)
     """When each key last lost its disk, in Unix seconds."""
 
 
@@ -367,8 +367,9 @@ def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:
         newest = backups[0][1].time
         listed = (entry.disks for _, entry in backups if entry.time == newest and entry.disks is not None)
         held = next(listed, facts.record.disks_of(newest))
-        keys = facts.layout.backed_up
-        same = {key for key in (keys if held is None else held) if facts.replaced.get(key, 0) <= newest}
+        keys, exact = facts.layout.backed_up, facts.record.last_success
+        began = exact if int(exact) == newest else newest  # a backup's name has whole seconds
+        same = {key for key in (keys if held is None else held) if facts.replaced.get(key, 0) <= began}
         if names := tuple(key for key in keys if key not in same):
             yield Statement(Code.BACKUP_LACKS, Level.GAP, names=names)
 
