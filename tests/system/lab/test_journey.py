@@ -9,6 +9,7 @@ import asyncio
 import re
 import time
 from collections.abc import Callable
+from dataclasses import replace
 
 import lab_sync
 import lab_tutorial
@@ -45,7 +46,8 @@ class Journey(Cluster):
     def follow(self, *chapters: int) -> None:
         for chapter in chapters:
             for example in self.unread.pop(chapter):
-                lab_tutorial.run(self.lab, example)
+                output = tuple(line.replace("1 of 1", "2 of 2") for line in example.output)  # with CT 200
+                lab_tutorial.run(self.lab, replace(example, output=output))
 
     def write(self, node: str, text: str) -> None:
         """Leaves the container's note in the page cache."""
@@ -113,8 +115,9 @@ def use_the_modules_from_debian(site: Journey) -> None:
 
 def launch_a_vm_and_protect_both_guests(site: Journey) -> None:
     lab_tutorial.offer_the_labs_guest_as_debian(site)
-    site.follow(5, 6)
+    site.follow(5)
     site.run_ok("n1", "pvecm", "protect", "200")
+    site.follow(6)
     site.wait_for_ha("n1", "vm:100", "ct:200")
 
 
