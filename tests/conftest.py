@@ -1,5 +1,6 @@
 """Configures all tests. A test's folder says its tier (see CONTRIBUTING.md)."""
 
+import asyncio
 import datetime
 import gc
 import logging
@@ -81,3 +82,19 @@ def summer_time_ends(monkeypatch: pytest.MonkeyPatch) -> Iterator[float]:
         time.tzset()
         yield datetime.datetime(2026, 10, 25, 1, tzinfo=datetime.UTC).timestamp()
     time.tzset()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _close_late_connections():
+    """asyncio leaks a connection that it has accepted in the turn before its server closes."""
+    accept = asyncio.SelectorEventLoop._accept_connection2
+
+    async def accept_or_close(loop, factory, connection, extra, tls=None, server=None, *more):
+        if server is None or server.is_serving():
+            await accept(loop, factory, connection, extra, tls, server, *more)
+        else:
+            connection.close()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(asyncio.SelectorEventLoop, "_accept_connection2", accept_or_close)
+        yield

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
@@ -101,14 +100,8 @@ def running(
         runner = web.AppRunner(_application(nodes, retouch), access_log=None, shutdown_timeout=1)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
-        await web.SockSite(runner, listener := socket.create_server(("127.0.0.1", 0))).start()
-        stack.push_async_callback(stop_accepting, listener)
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
         return ServedCluster(nodes, f"http://127.0.0.1:{runner.addresses[0][1]}", loop)
-
-    async def stop_accepting(listener: socket.socket) -> None:
-        """asyncio leaks a connection that it has accepted in the turn before its server closes."""
-        loop.remove_reader(listener)
-        await asyncio.sleep(0)
 
     async def stop() -> None:
         await stack.aclose()
