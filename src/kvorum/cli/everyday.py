@@ -37,6 +37,8 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "needs": "say that it needs no HA or backup",
         "settings key": "print the key of the settings' backup",
         "settings restore": "bring a lost cluster back",
+        "network create": "make a private network for guests",
+        "forward add": "forward a port to a guest in it",
         "token": "let another server join",
         "qdevice setup": "add a third vote to two nodes",
         "upgrade start": "update all nodes, one by one",

@@ -22,6 +22,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.recovery import Log
+from kvorum.core.resolver import Resolver
 from kvorum.core.small_files import text_in
 from kvorum.core.waiting import until_first
 from kvorum.guests.container_config import ROOT, ContainerConfig
@@ -69,13 +70,14 @@ class RunningContainer(Running):
         taken_processors: Callable[[], Iterable[int]],
         check_own: Callable[[], Awaitable[None]],
         card_filter: CardFilter,
+        name_servers: Callable[[ContainerConfig], Resolver | None],
     ) -> None:
         """``taken_processors`` returns the processors of all running containers, including this one.
 
         ``check_own`` raises ``KvorumError`` unless this node may mount the container's volumes anew.
         """
         self._check_own = check_own
-        self._card_filter = card_filter
+        self._card_filter, self._name_servers = card_filter, name_servers
         self._config = config
         self._files = files
         self._unit = unit
@@ -203,7 +205,8 @@ class RunningContainer(Running):
     async def _set_up_inside(self, config: ContainerConfig, log_line: LogLine) -> None:
         if ROOT in self._mounted:  # a root that is a folder of the node is the administrator's
             tree, has_apparmor = inside.tree_of(config, self._mounted), host.read_node().has_apparmor
-            self._installs = await inside.set_up(tree, config, _TaskLog(log_line), has_apparmor=has_apparmor)
+            log, dns = _TaskLog(log_line), self._name_servers(config)
+            self._installs = await inside.set_up(tree, config, log, has_apparmor=has_apparmor, dns=dns)
 
     async def until_installed(self, task: Log) -> None:
         """Wait while a first boot installs the standard packages, so that a script's apt finds no lock.

@@ -49,7 +49,17 @@ SELFTEST = Feature("selftest", "The self-test", "0.5")
 SECOND_COPIES = Feature("second-copies", "A second place for backups", "0.5")
 SETTINGS_BACKUP = Feature("settings-backup", "The backup of the cluster's settings", "0.5")
 FILTER_NODES = Feature("filter-nodes", "The firewall's option 'filter_nodes'", "0.5")
-FEATURES = (SECOND_COPIES, DISK_STATES, API_QUIRKS, DOTTED_VARIABLES, SELFTEST, SETTINGS_BACKUP, FILTER_NODES)
+NETWORKS = Feature("networks", "A network for guests", "0.5")
+FEATURES = (
+    NETWORKS,
+    SECOND_COPIES,
+    DISK_STATES,
+    API_QUIRKS,
+    DOTTED_VARIABLES,
+    SELFTEST,
+    SETTINGS_BACKUP,
+    FILTER_NODES,
+)
 """The features that ``OLDEST_PEER`` lacks."""
 _EARLIER_FEATURES = (
     "signed-parameters", "high-availability", "compressed-records", "replication", "replicated-generations",

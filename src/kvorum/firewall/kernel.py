@@ -42,7 +42,7 @@ class Kernel:
         with self._locked():
             if self.is_stopped:
                 return None
-            _nft("--file", "-", script=script)
+            run_nft("--file", "-", script=script)
             return self.handles()
 
     def handles(self) -> dict[str, int]:
@@ -63,7 +63,9 @@ class Kernel:
         """Remove the tables, and keep them away until ``start``, also after a reboot."""
         with self._locked():
             self._stopped_now.touch()
-            _nft("--file", "-", script="".join(f"{line}\n" for name in TABLES for line in nft.removal(name)))
+            run_nft(
+                "--file", "-", script="".join(f"{line}\n" for name in TABLES for line in nft.removal(name))
+            )
             with contextlib.suppress(OSError):  # then it holds until the reboot
                 durable.write(self._stopped, b"")
 
@@ -76,11 +78,11 @@ class Kernel:
             durable.remove(self._stopped)
             self._stopped_now.unlink(missing_ok=True)
             if self._saved.exists() and nft.NODE_TABLE not in self.handles():
-                _nft("--file", str(self._saved))
+                run_nft("--file", str(self._saved))
 
     def check(self, script: str) -> None:
         """Raise the error with which ``load`` would fail. This changes nothing."""
-        _nft("--check", "--file", "-", script=script)
+        run_nft("--check", "--file", "-", script=script)
 
     def filters_bridges(self) -> bool:
         """Returns whether the kernel can track the connections on a bridge."""
@@ -121,7 +123,8 @@ def _errors() -> Iterator[None]:
         raise KvorumError(f"can't use '{error.filename or 'nftables'}': {error.strerror}") from error
 
 
-def _nft(*words: str, script: str = "") -> str:
+def run_nft(*words: str, script: str = "") -> str:
+    """Run nft, and return its output."""
     with _errors():
         try:
             result = programs.run_blocking([NFT, *words], DEADLINE_S, script.encode())

@@ -8,7 +8,9 @@ from pathlib import Path
 
 from kvorum.core import plain_text
 from kvorum.core.resolver import MAX_NAME_SERVERS, Resolver
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.values import is_domain
+from kvorum.store import Store
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 UPSTREAM_FILES = (
@@ -32,6 +34,15 @@ def node_dns() -> Resolver:
             if upstream.servers:
                 return Resolver(upstream.servers, usable.domains or upstream.domains)
     return usable
+
+
+def name_servers(store: Store, config: GuestConfig) -> Resolver | None:
+    """Returns the name server of a guest's private network, which replaces ``node_dns``."""
+    if not store.names("sdn"):
+        return None
+    from kvorum.guests import addresses
+
+    return addresses.name_servers(store, config)
 
 
 def for_guests(resolver: Resolver) -> Resolver:

@@ -384,5 +384,27 @@ class Registry:
         self.check_containers_volumes(config, who)
         operation = Write.of(expect.path, config.document.render())
         secrets = windows_passwords.following(self.store, config, passwords or {})
-        version = await self.store.transact([operation, *further, *secrets], [expect], who=who)
+        while True:
+            leases = self._leases_for(config)
+            try:
+                version = await self.store.transact(
+                    [operation, *further, *secrets, *leases.operations],
+                    [expect, *leases.preconditions],
+                    who=who,
+                )
+                break
+            except Conflict:
+                if not leases.is_outdated:  # otherwise another guest has just got an address
+                    raise
         self._written[config.vmid] = config, version
+
+    def _leases_for(self, config: GuestConfig) -> Edit:
+        """Returns the change that gives a guest's cards their addresses. Raises ``GuestError``."""
+        edit = Edit(self.store)
+        if self.store.names("sdn"):
+            from kvorum.guests import addresses
+
+            addresses.follow_change(
+                edit, self.config(config.vmid) if self.exists(config.vmid) else None, config
+            )
+        return edit

@@ -37,9 +37,10 @@ _PROPERTY_STRINGS = frozenset({
 _SEPARATORS = {"groups": ",", "registered-tags": ";"}
 """The parameters that are one text, but that a GET returns as arrays. A JSON body may send them as arrays."""
 _LISTS = frozenset({
-    "bridge_vids", "contact", "content", "content-dirs", "delete", "dow", "group_classes", "groups", "idlist",
-    "mailto", "monhost", "nameserver", "nodes", "privs", "resources", "revert", "roles", "searchdomain",
-    "storage", "tags", "target-storage", "targetstorage", "tokens", "user_classes", "users", "vms",
+    "bridge_vids", "contact", "content", "content-dirs", "delete", "dow", "exitnodes", "group_classes",
+    "groups", "idlist", "mailto", "monhost", "nameserver", "nodes", "peers", "privs", "resources", "revert",
+    "roles", "rt-import", "searchdomain", "storage", "tags", "target-storage", "targetstorage", "tokens",
+    "user_classes", "users", "vms", "allow", "kvorum-allow",
 })  # fmt: skip
 """The lists that some methods take as one text. Clients may also repeat them, once for each value."""
 MAX_PARAMETERS = 4096

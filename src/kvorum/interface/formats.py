@@ -48,7 +48,8 @@ class SchemaPattern:
 _OCTET = "(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])"
 _GROUP = "[0-9a-fA-F]{1,4}"
 _GROUPS = f"{_GROUP}(?::{_GROUP})*"
-IP_ADDRESS = rf"(?:{_OCTET}\.){{3}}{_OCTET}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
+IPV4 = rf"(?:{_OCTET}\.){{3}}{_OCTET}"
+IP_ADDRESS = rf"{IPV4}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
 """A pattern for IPv4 and IPv6 addresses. It does not limit the number of groups in an address with ``::``."""
 
 

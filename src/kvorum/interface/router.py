@@ -32,6 +32,15 @@ _GREEDY = ("volume", "cidr")
 _NO_VALUES: Mapping[str, str] = {}
 
 
+_LACKING = {
+    "/cluster/sdn/controllers": "Kvorum has no EVPN, BGP or IS-IS; use a VLAN or a VXLAN zone",
+    "/cluster/sdn/fabrics": "Kvorum has no fabrics; give a VXLAN zone 'peers' instead",
+    "/cluster/sdn/ipams": "Kvorum has no outside IPAM; use 'pve'",
+    "/cluster/sdn/dns": "Kvorum updates no outside DNS server; a private network has its own",
+}
+"""Says why the API has no further methods below these paths."""
+
+
 class Trait(enum.StrEnum):
     """A fact from a method's declaration that a daemon needs without loading more code."""
 
@@ -188,7 +197,8 @@ class Router:
             segments = [unquote(segment) for segment in path.split("/") if segment]
             match = self._walk(self._root, verb, segments, 0, {})
         if match is None:
-            raise NotImplementedHere(f"Method '{verb} {unquote(path) or '/'}' not implemented")
+            reason = next((f": {text}" for start, text in _LACKING.items() if path.startswith(start)), "")
+            raise NotImplementedHere(f"Method '{verb} {unquote(path) or '/'}' not implemented{reason}")
         return match
 
     def _walk(

@@ -71,7 +71,7 @@ PACKAGES = (
     "skopeo",
     "umoci",
     # The nodes have these anyway. Released packages name them, and so get the same base layer.
-    *("libfuse3-4", "libldap2", "librrd8t64", "libsasl2-2", "libsystemd0"),
+    *("dnsmasq-base", "libfuse3-4", "libldap2", "librrd8t64", "libsasl2-2", "libsystemd0"),
 )
 """The Debian packages that a node has in addition to Kvorum. Other machines have ``PLAIN_PACKAGES``."""
 PLAIN_PACKAGES = ("systemd", "systemd-sysv", "dbus", "openssh-server", "iproute2", "iputils-ping", "procps")

@@ -29,6 +29,7 @@ from kvorum.core.recovery import Log
 from kvorum.core.small_files import text_in
 from kvorum.core.task_lines import result
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.node_dns import name_servers
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
 from kvorum.guests.status.crashes import Crash
@@ -121,7 +122,15 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         check_own = partial(self._check_own, config.vmid)
         card_filter = self._manager.starter.card_filter
         return RunningContainer(
-            config, files, unit, self._volumes, mounted, self._taken_processors, check_own, card_filter
+            config,
+            files,
+            unit,
+            self._volumes,
+            mounted,
+            self._taken_processors,
+            check_own,
+            card_filter,
+            partial(name_servers, self._manager.store),
         )
 
     async def _check_own(self, vmid: int) -> None:

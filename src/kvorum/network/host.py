@@ -9,7 +9,7 @@ import re
 import signal
 import socket
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from kvorum.core import clock, durable, netlink, programs, task_lines
@@ -110,17 +110,27 @@ class NetworkHost:
 
     async def bridged_rules(self) -> dict[str, str]:
         """Maps iptables and ip6tables to their rules, if their policy may drop frames inside of bridges."""
+        return await self._rules(self._may_drop_bridged)
+
+    async def routed_rules(self) -> dict[str, str]:
+        """Like ``bridged_rules``, for the packets that the node routes."""
+        return await self._rules(self._may_drop)
+
+    async def _rules(self, may_drop: Callable[[str], bool]) -> dict[str, str]:
         rules = {}
         for program in _IPTABLES:
-            if await asyncio.to_thread(self._may_drop_bridged, program):
+            if await asyncio.to_thread(may_drop, program):
                 with contextlib.suppress(KvorumError):  # the program may be missing
                     rules[program] = await self.call((program, "--list-rules"))
         return rules
 
     def _may_drop_bridged(self, program: str) -> bool:
+        return self._read(f"proc/sys/net/bridge/bridge-nf-call-{program}").strip() == "1" and self._may_drop(
+            program
+        )
+
+    def _may_drop(self, program: str) -> bool:
         """Asks only the kernel, so that an idle node starts no process."""
-        if self._read(f"proc/sys/net/bridge/bridge-nf-call-{program}").strip() != "1":
-            return False
         family, legacy = _IPTABLES[program]
         if "filter" in self._read(f"proc/net/{legacy}_names"):
             return True

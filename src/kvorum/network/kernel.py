@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from kvorum.core import netlink
 from kvorum.core.netlink import attributes
+from kvorum.core.own_interfaces import ISOLATING_GROUP, MOVING_LABEL, VNET_GROUP
 from kvorum.network import rtnetlink
 from kvorum.network.rtnetlink import LINK
 
@@ -27,14 +28,14 @@ ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d++[ip]?\d*+o?\d*")
 _LOOPBACK, _UP, _CARRIER = 0x8, 0x1, 0x10000  # IFF_LOOPBACK, IFF_UP, IFF_LOWER_UP: netdevice(7)
 _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
-_MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
+_MAIN_TABLE, _LOCAL_TABLE = 254, 255  # RT_TABLE_*: rtnetlink(7)
 _VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
 _PERMANENT = 0x80  # IFA_F_PERMANENT: rtnetlink(7). A router's address lacks it even if it never expires.
 _TEMPORARY = 0x1  # IFA_F_TEMPORARY. For IPv4, the bit has another meaning.
 _GET_LINK, _GET_ADDRESS, _GET_ROUTE, _GET_NEIGHBOUR = 18, 22, 26, 30
 _EXTENSIONS, _VLAN_FILTERING, _BOND_MODE = 29, 7, 1  # IFLA_*: linux/if_link.h
 _PEER, _LOCAL, _LIFETIMES = 1, 2, 6  # IFA_*: linux/if_addr.h
-_INTERFACE, _GATEWAY = 4, 5  # RTA_*: linux/rtnetlink.h
+_DESTINATION, _INTERFACE, _GATEWAY = 1, 4, 5  # RTA_*: linux/rtnetlink.h
 _NEIGHBOUR_IP, _NEIGHBOUR_MAC = 1, 2  # NDA_*: linux/neighbour.h
 _ADDRESS, _ROUTE, _NEIGHBOUR = struct.Struct("=BBBxI"), struct.Struct("=BB2xB7x"), struct.Struct("=B11x")
 _IP = (socket.AF_INET, socket.AF_INET6)
@@ -89,6 +90,16 @@ class Link:
     """The tagged VLANs of such a port, as ranges of the form ``(first, last)``."""
     carrier: bool = field(default=True, compare=False)
     """Whether the interface is up and has a signal, as a card has with a cable to a running switch."""
+    group: int = 0
+    tunnel: tuple[int, int, str] | None = None
+    """A VXLAN's identifier, its UDP port, and its local address or ""."""
+    moving: tuple[str, ...] = ()
+    """The addresses that the node has only as a network's gateway. They are not among ``addresses``."""
+
+    @property
+    def is_vnet(self) -> bool:
+        """Whether this is the bridge of a guests' network, or its link to the other nodes."""
+        return self.group in (VNET_GROUP, ISOLATING_GROUP)
 
     @property
     def has_dynamic_ipv6(self) -> bool:
@@ -99,8 +110,11 @@ class Link:
 def read() -> list[Link]:
     """Returns the interfaces of this network namespace. Blocks for a few milliseconds. Raises ``OSError``."""
     addresses: dict[int, list[Address]] = {}
+    moving: dict[int, list[str]] = {}
     for (family, prefix, flags, index), values in _dump(_GET_ADDRESS, _ADDRESS):
-        if family in _IP:
+        if values.get(rtnetlink.LABEL, b"").rstrip(b"\0") == MOVING_LABEL.encode():
+            moving.setdefault(index, []).append(socket.inet_ntoa(values[_LOCAL]))
+        elif family in _IP:
             addresses.setdefault(index, []).append(_address(prefix, flags, values))
     gateways: dict[int, list[str]] = {}
     for (family, prefix, table), values in _dump(_GET_ROUTE, _ROUTE):
@@ -110,12 +124,30 @@ def read() -> list[Link]:
     links = {}
     for (_, type, index, flags, _), values in _dump(_GET_LINK, LINK):
         links[index] = _link(index, type, flags, values, addresses.get(index, []), gateways.get(index, []))
+    links |= {n: replace(links[n], moving=tuple(found)) for n, found in moving.items() if n in links}
     if aware := {link.index for link in links.values() if link.vlan_aware}:
         ranges = netlink.attribute(_EXTENSIONS, _VLAN_RANGES)
         for (_, _, index, _, _), values in _dump(_GET_LINK, LINK, socket.AF_BRIDGE, ranges):
             if index in links and links[index].master in aware:
                 links[index] = _with_vlans(links[index], values.get(rtnetlink.FAMILY_DATA, b""))
     return list(links.values())
+
+
+def ipv4_routes() -> Iterator[tuple[ipaddress.IPv4Network, int]]:
+    """Yields the destination of each route in any table, and its interface's index or 0. Blocks."""
+    for (family, prefix, table), values in _dump(_GET_ROUTE, _ROUTE, socket.AF_INET):
+        if family == socket.AF_INET and table != _LOCAL_TABLE:
+            destination = ipaddress.IPv4Network((values.get(_DESTINATION, bytes(4)), prefix))
+            yield destination, netlink.number(values.get(_INTERFACE))
+
+
+def tunnel_peers(index: int) -> set[str]:
+    """Returns the addresses to which a VXLAN floods. Blocks, and raises ``OSError``."""
+    return {
+        str(ipaddress.ip_address(values[_NEIGHBOUR_IP]))
+        for (_, link, *_), values in _dump(_GET_NEIGHBOUR, rtnetlink.NEIGHBOUR, socket.AF_BRIDGE)
+        if link == index and values.get(_NEIGHBOUR_MAC) == bytes(6) and _NEIGHBOUR_IP in values
+    }
 
 
 def ipv6_neighbours() -> Iterator[tuple[str, str]]:
@@ -131,10 +163,12 @@ def is_guest_interface(name: str) -> bool:
 
 
 def rows(links: Iterable[Link]) -> list[Row]:
-    """Returns a row for each interface except the loopback and the guests' taps, sorted by name."""
+    """Returns a row for each interface except the loopback and those for guests, sorted by name."""
     links_by_index = {link.index: link for link in links}
     host_links = [
-        link for link in links_by_index.values() if not link.loopback and not is_guest_interface(link.name)
+        link
+        for link in links_by_index.values()
+        if not (link.loopback or link.is_vnet or is_guest_interface(link.name))
     ]
     return [
         _row(link, number, host_links, links_by_index)
@@ -249,6 +283,18 @@ def _link(
         addresses=tuple(addresses),
         gateways=tuple(gateways),
         mac=values.get(rtnetlink.MAC, b"").hex(":") if type == _ETHERNET else "",
+        group=netlink.number(values.get(rtnetlink.GROUP)),
+        tunnel=_tunnel(details) if kind == "vxlan" else None,
+    )
+
+
+def _tunnel(details: dict[int, bytes]) -> tuple[int, int, str]:
+    local = details.get(rtnetlink.VXLAN_LOCAL[4]) or details.get(rtnetlink.VXLAN_LOCAL[6])
+    port = int.from_bytes(details.get(rtnetlink.VXLAN_PORT, b""))
+    return (
+        netlink.number(details.get(rtnetlink.VXLAN_ID)),
+        port,
+        str(ipaddress.ip_address(local)) if local else "",
     )
 
 

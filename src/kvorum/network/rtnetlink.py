@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
+from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface
 
 from kvorum.core import netlink
 from kvorum.core.netlink import attribute
@@ -15,14 +16,20 @@ from kvorum.core.netlink import attribute
 LINK = struct.Struct("=BxHiII")
 """``struct ifinfomsg``: the family, the type, the index, the flags, and which flags to change."""
 MAC, NAME, MTU, PARENT, MASTER, LINK_INFO, FAMILY_DATA = 1, 3, 4, 5, 10, 18, 26
-KIND, DATA = 1, 2
+KIND, DATA, GROUP = 1, 2, 27
+VXLAN_ID, VXLAN_PORT, VXLAN_LOCAL = 1, 15, {4: 4, 6: 17}
+NEIGHBOUR = struct.Struct("=B3xiHBx")
+"""``struct ndmsg``: the family, the interface, the state and the flags."""
+LABEL = 3
 VLAN_ID, VLAN_INFO = 1, 2
 PVID, UNTAGGED, RANGE_BEGIN, RANGE_END = 0x2, 0x4, 0x8, 0x10
 ROOT, INGRESS = 0xFFFFFFFF, 0xFFFFFFF1
 """The parents of an interface's two qdiscs."""
 _NEW_LINK, _DELETE_LINK, _SET_LINK, _NEW_QDISC, _DELETE_QDISC, _NEW_FILTER = 16, 17, 19, 36, 37, 44
 _NEW = netlink.ACK | netlink.CREATE | netlink.EXCLUSIVE
-_PEER, _FORWARD_DELAY, _STP_STATE = 1, 1, 5
+_PEER, _FORWARD_DELAY, _STP_STATE, _VLAN_FILTERING, _PORT_INFO, _ISOLATED = 1, 1, 5, 7, 12, 33
+_NEW_ADDRESS, _DELETE_ADDRESS, _NEW_NEIGHBOUR, _DELETE_NEIGHBOUR = 20, 21, 28, 29
+_APPEND, _NO_DAD, _PERMANENT, _SELF = 0x800, 0x2, 0x80, 0x2
 _QDISC = struct.Struct("=4xiIII")
 """``struct tcmsg``: the interface, the handle, the parent, and a filter's priority and protocol."""
 _ROOT_HANDLE, _INGRESS_HANDLE, _ALL_PROTOCOLS = 0x10000, 0xFFFF0000, 50 << 16 | socket.htons(3)
@@ -46,6 +53,50 @@ def add_bridge(name: str) -> None:
     _add(name, "bridge", attribute(_FORWARD_DELAY, 0) + attribute(_STP_STATE, 0))
 
 
+def add_vnet(name: str, group: int, mac: str) -> None:
+    """Like ``add_bridge``. Given a MAC address at once, the bridge gets no other one from udev."""
+    data = attribute(_FORWARD_DELAY, 0) + attribute(_STP_STATE, 0)
+    _add(name, "bridge", data, _card(0, mac) + attribute(GROUP, group))
+
+
+def add_vxlan(name: str, group: int, vni: int, port: int, local: IPv4Address | IPv6Address) -> None:
+    """Create a VXLAN that learns its peers' MAC addresses. ``local`` may be the unspecified address."""
+    data = attribute(VXLAN_ID, vni) + attribute(VXLAN_PORT, port.to_bytes(2))
+    _add(name, "vxlan", data + attribute(VXLAN_LOCAL[local.version], local.packed), attribute(GROUP, group))
+
+
+def change_peer(vxlan: int, peer: IPv4Address | IPv6Address, *, remove: bool = False) -> None:
+    """Add an address to which a VXLAN floods, or remove it."""
+    head = NEIGHBOUR.pack(socket.AF_BRIDGE, vxlan, _PERMANENT, _SELF)
+    payload = head + attribute(2, bytes(6)) + attribute(1, peer.packed)  # NDA_LLADDR, NDA_DST
+    flags = netlink.ACK if remove else netlink.ACK | netlink.CREATE | _APPEND
+    netlink.request(netlink.ROUTE, _DELETE_NEIGHBOUR if remove else _NEW_NEIGHBOUR, payload, flags)
+
+
+def change_address(
+    index: int, address: IPv4Interface | IPv6Interface, *, label: str = "", remove: bool = False
+) -> None:
+    """Add an address to an interface, or remove it."""
+    family, flags = (socket.AF_INET, 0) if address.version == 4 else (socket.AF_INET6, _NO_DAD)
+    payload = struct.pack("=BBBxI", family, address.network.prefixlen, flags, index)
+    payload += attribute(1, address.packed) + attribute(2, address.packed)  # IFA_ADDRESS, IFA_LOCAL
+    payload += attribute(LABEL, label) if label else b""
+    netlink.request(
+        netlink.ROUTE, _DELETE_ADDRESS if remove else _NEW_ADDRESS, payload, netlink.ACK if remove else _NEW
+    )
+
+
+def set_vlan_aware(bridge: int, is_aware: bool) -> None:
+    settings = attribute(LINK_INFO, _of_kind("bridge", attribute(_VLAN_FILTERING, bytes([is_aware]))))
+    netlink.request(netlink.ROUTE, _NEW_LINK, LINK.pack(0, 0, bridge, 0, 0) + settings)
+
+
+def set_isolated(port: int, is_isolated: bool) -> None:
+    """Say whether a bridge's port is cut off from the bridge's other isolated ports."""
+    settings = attribute(_PORT_INFO | netlink.NESTED, attribute(_ISOLATED, bytes([is_isolated])))
+    netlink.request(netlink.ROUTE, _SET_LINK, LINK.pack(socket.AF_BRIDGE, 0, port, 0, 0) + settings)
+
+
 def add_vlan(name: str, parent: int, tag: int) -> None:
     _add(name, "vlan", attribute(VLAN_ID, struct.pack("=H", tag)), attribute(PARENT, parent))
 
@@ -59,10 +110,17 @@ def delete(index: int) -> None:
 
 
 def change(
-    index: int, *, up: bool | None = None, master: int | None = None, mtu: int = 0, mac: str = ""
+    index: int,
+    *,
+    up: bool | None = None,
+    master: int | None = None,
+    mtu: int = 0,
+    mac: str = "",
+    group: int = 0,
 ) -> None:
     """Change what is given. The master 0 removes an interface from its bridge."""
     settings = _card(mtu, mac) + (b"" if master is None else attribute(MASTER, master))
+    settings += attribute(GROUP, group) if group else b""
     netlink.request(netlink.ROUTE, _NEW_LINK, LINK.pack(0, 0, index, bool(up), up is not None) + settings)
 
 

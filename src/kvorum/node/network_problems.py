@@ -25,6 +25,7 @@ from kvorum.network.sources import with_sourced
 from kvorum.network.steps import Running
 from kvorum.network.taps import has_tag
 from kvorum.network.tools import IFUPDOWN2, Tools, lacks
+from kvorum.store import Store
 
 CHECK = "network"
 _PATTERNS = frozenset({"all", "regex", "glob"})
@@ -42,12 +43,12 @@ async def find(
     tools, running = await asyncio.to_thread(host.tools), await host.running()
     if change.is_busy():
         return []
-    guests, containers = {}, set()
+    guests, containers, vnets = {}, set(), _vnets(registry.store)
     for vmid in registry.vmids():
         with contextlib.suppress(KvorumError):  # a guest that has just left, or whose file is damaged
             config = registry.config(vmid)
             if not config.template:
-                guests[vmid] = {*config.bridges.values()}
+                guests[vmid] = {*config.bridges.values()} - vnets
                 if config.type is GuestType.CONTAINER:
                     containers.add(vmid)
         await clock.pass_turn()  # a node may have a thousand guests
@@ -59,6 +60,15 @@ async def find(
         *problems_of(node, file, tools, running, guests, containers, against),
         *blocked_bridges(node, bridges, rules),
     ]
+
+
+def _vnets(store: Store) -> set[str]:
+    """Returns the names of the guests' networks, which have their own check."""
+    if not store.names("sdn"):
+        return set()
+    from kvorum.network.vnets import stored
+
+    return set(stored.named(store))
 
 
 def problems_of(
@@ -75,7 +85,7 @@ def problems_of(
     bridges = {name for name, link in running.links.items() if link.kind == "bridge"}
     configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
     has_uplink = not bridges.isdisjoint(_uplinks(running))
-    if not configured and not guest_bridges(running):
+    if not configured and not guest_bridges(running) and not any(e.is_vnet for e in running.links.values()):
         yield _no_bridge(node, nouns, against)
     for vmid, needed in guests.items():
         type = GuestType.CONTAINER if vmid in containers else GuestType.VM
@@ -200,7 +210,7 @@ def _unkept_guests(node: str, file: Interfaces, running: Running, bridges: list[
 def guest_bridges(running: Running) -> list[str]:
     """Returns the bridges that are meant for guests. Those of Docker and libvirt lead to no card."""
     uplinks = _uplinks(running)
-    bridges = (name for name, link in running.links.items() if link.kind == "bridge")
+    bridges = (name for name, link in running.links.items() if link.kind == "bridge" and not link.is_vnet)
     return sorted(name for name in bridges if name.startswith("vmbr") or name in uplinks)
 
 

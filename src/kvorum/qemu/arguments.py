@@ -29,6 +29,8 @@ class Link:
     vhost_fds: tuple[int, ...] = ()
     mtu: int = 0
     """The bridge's MTU, which a card with ``mtu=1`` inherits."""
+    is_vnet: bool = False
+    """Whether the bridge is a vnet, whose MTU a card inherits by default."""
 
 
 def fd_arguments(fds: Mapping[str, int]) -> Iterator[str]:

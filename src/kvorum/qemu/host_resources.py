@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.own_interfaces import is_vnet
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links import tap
@@ -231,7 +232,7 @@ class SystemHostResources(HostResources):
         taps = await tap.open_tap(vmid, key, nic)
         vhosts = [tap.open_vhost() for _ in taps.fds] if nic.model == "virtio" else []
         self._one_way |= taps.one_way
-        return Link(taps.fds, tuple(fd for fd in vhosts if fd is not None), taps.mtu)
+        return Link(taps.fds, tuple(fd for fd in vhosts if fd is not None), taps.mtu, is_vnet(nic.bridge))
 
     async def change_link(self, vmid: int, key: str, old: Nic, new: Nic) -> None:
         if new.bridge is None:

@@ -201,7 +201,7 @@ def build(
         "container volumes": services.get(ContainerVolumes).running(),
         "attach": guests.part,
         "failed disks": get(DiskFailures).running(),
-        "firewall": components.running("firewall"),
+        "firewall": components.running("firewall", "networks"),
         # A task can undo its work in a QEMU only while the daemon is attached to it.
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
         "recovery": recovery.running(),

@@ -24,6 +24,7 @@ CLUSTER_FILES = ClusterFiles(
         ],
         "ha": ["ha"],
         "firewall": ["firewall", "nodes/{node}/host.fw"],
+        "sdn": ["sdn"],
         "rolling": [],
         "notifications": ["notifications.cfg", "priv/notifications.cfg", "notification-templates"],
         "problems": [],

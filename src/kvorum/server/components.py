@@ -7,6 +7,7 @@ triggers in the store, or with background work, also needs a place among the par
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -45,6 +46,7 @@ from kvorum.storage.kinds.registry import KINDS
 
 if TYPE_CHECKING:
     from kvorum.firewall.loader import Loader
+    from kvorum.sdn.loader import NetworkLoader
 
 COMPONENTS: dict[str, Component] = {}
 """At the daemon's start, their finishers run in this order."""
@@ -89,6 +91,30 @@ def firewall(base: Base) -> Part:
     upkeep = firewall_upkeep.Upkeep(base.store, base.warn, changed, saw_it_off=was_off)
     checks.add(firewall_upkeep.CHECK, upkeep.problems)
     return together(base.services.add(firewall_loader.Loader, loader).running(), upkeep.running())
+
+
+@component("sdn", files=["sdn"], records=["{run}/sdn"])
+def networks(base: Base) -> Part:
+    from kvorum.sdn import problems
+    from kvorum.sdn.dnsmasq import Servers
+    from kvorum.sdn.election import Election
+    from kvorum.sdn.kernel import Kernel
+    from kvorum.sdn.leases import Follower
+    from kvorum.sdn.loader import NetworkLoader
+
+    add, store, systemd = base.services.add, base.store, base.machine.systemd
+    manager = base.services.get(GuestManager)
+    election = add(Election, Election(store, base.peers, partial(base.cluster_log.note, ROOT)))
+    system = (Kernel(base.paths.run / "sdn"), Servers(systemd)) if systemd else None
+    loader = add(
+        NetworkLoader, NetworkLoader(store, system, election, manager.starter.card_filter.changed.notify)
+    )
+    follower = add(Follower, Follower(manager.registry))
+    host = base.services.get(NetworkHost) if systemd else None
+    guests = store.on_files("sdn/", *(each.config_folder(store.node) for each in GuestType))
+    find = partial(problems.find, loader, follower, manager.registry, host)
+    base.services.checks.add(problems.CHECK, find, on=[loader.changed.watch, follower.changed.watch, guests])
+    return together(loader.running(), follower.running())
 
 
 @component("container.volumes.views", records=["{run}/views", "{state}/scratch/views"])
@@ -444,16 +470,26 @@ def openid(base: Base) -> None:
 
 
 class LateFilter:
-    """Implements ``CardFilter``. The first card with ``firewall=1`` activates the firewall."""
+    """Implements ``CardFilter`` with the networks, and the firewall, which ``firewall=1`` activates."""
 
     def __init__(self, services: Services) -> None:
         self._services, self._components = services, services.get(Components)
         self.changed = Signal()
 
     def filtering(self) -> Filtering:
-        return self._loader().filtering() if "firewall" in self._components.active else Filtering()
+        found = self._loader().filtering() if "firewall" in self._components.active else Filtering()
+        return (
+            replace(found, unusable=self._networks().unusable())
+            if "networks" in self._components.active
+            else found
+        )
 
     async def admit(self, port: Port) -> None:
+        if port.nic.bridge and self._components.is_needed("networks"):
+            from kvorum.sdn.leases import Follower
+
+            await self._networks().admit(port.key, port.nic.bridge)
+            await self._services.get(Follower).admit(port)
         if port.has_firewall or self._components.is_needed("firewall"):
             await self._loader().admit(port)
 
@@ -469,6 +505,11 @@ class LateFilter:
         from kvorum.firewall.loader import Loader
 
         return self._services.get(Loader)
+
+    def _networks(self) -> NetworkLoader:
+        from kvorum.sdn.loader import NetworkLoader
+
+        return self._services.get(NetworkLoader)
 
 
 class FirstBorrower(Participant):

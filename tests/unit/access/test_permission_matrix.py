@@ -186,6 +186,8 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
     }
     assert open_to_all == {
         ("GET", "/kvorum/storage-kinds"),
+        ("GET", "/kvorum/cluster/networks"),  # both list only what the caller may see
+        ("GET", "/kvorum/cluster/forwards"),
         ("GET", "/kvorum/nodes/{node}/file-restore/list"),  # both check the rights on their source
         ("GET", "/kvorum/nodes/{node}/file-restore/download"),
         ("GET", "/kvorum/nodes/{node}/vm-images"),  # names, without addresses

@@ -187,7 +187,7 @@ async def test_connections_that_cannot_be_copied_only_cause_a_warning(node: Node
 
 
 def test_a_stop_outlives_a_boot_but_not_a_start(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("kvorum.firewall.kernel._nft", nft := Mock())
+    monkeypatch.setattr("kvorum.firewall.kernel.run_nft", nft := Mock())
     (kernel := Kernel(Paths.under(tmp_path))).stop()
     (tmp_path / "kvorum-firewall" / "stopped").unlink()  # a boot empties /run
     kernel.start(is_unit=True)

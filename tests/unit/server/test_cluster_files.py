@@ -62,6 +62,13 @@ EXAMPLES = {
     "\tmap id=10de:2786,node=n2,path=01:00\n",
     "mapping/usb.cfg": f"{NOTE}key\n\tmap id=1050:0407,node=n1\n",
     "mapping/directory.cfg": f"{NOTE}media\n\tmap node=n2,path=/srv/a\n\tmap node=n1,path=/srv/a\n",
+    "sdn/zones.cfg": f"{NOTE}simple: nat\n\tnodes n1,n2\n",
+    "sdn/.running-config": '{"kvorum":1,"version":1,"vnets":{"ids":{}},"subnets":{"ids":{}},'
+    '"zones":{"ids":{"nat":{"type":"simple","nodes":"n1,n2"}}}}',
+    "sdn/gateways.json": '{"lab":{"node":"n1","term":1},"web":{"node":"n2","term":1}}',
+    "sdn/forwards.cfg": f"{NOTE}forward: tcp-80\n\tguest 100\n\nforward: tcp-81\n\tguest 200\n",
+    "sdn/pve-ipam-state.json": '{"zones":{"lab":{"subnets":{"10.7.0.0/24":'
+    '{"ips":{"10.7.0.2":{"vmid":100}}}}}}}',
     "notifications.cfg": f"{NOTE}matcher: a\n\tmatch-field exact:hostname=n2,n1\n",
 }
 """The files whose text names the node n1 or its guest 100. The guest 200 belongs to another node."""
@@ -77,7 +84,7 @@ priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{na
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 priv/ceph/{name}.secret
-mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
+sdn/vnets.cfg sdn/subnets.cfg sdn/.lock mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
 firewall/consent firewall/trial.json priv/settings-key priv/settings-key.handed-out paused-after-restore
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf
 """
@@ -228,7 +235,8 @@ async def test_the_report_shows_the_main_files_and_no_secrets(tmp_path: Path) ->
     assert [path for path, _ in CLUSTER_FILES.report(store)] == [
         "storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "jobs.cfg",
         "virtual-guest/cpu-models.conf", "mapping/pci.cfg", "mapping/usb.cfg", "mapping/directory.cfg",
-        "firewall/cluster.fw", "nodes/n1/host.fw", "status.cfg",
+        "firewall/cluster.fw", "nodes/n1/host.fw", "sdn/zones.cfg", "sdn/vnets.cfg", "sdn/subnets.cfg",
+        "sdn/.running-config", "sdn/forwards.cfg", "sdn/gateways.json", "status.cfg",
     ]  # fmt: skip
 
 

@@ -39,6 +39,9 @@ from kvorum.interface import Identity, plain
 from kvorum.interface.file_entries import WHOLE_FILE
 from kvorum.interface.result_schema import TROUBLE, result_schema
 from kvorum.metrics import configuration as metric_servers
+from kvorum.network.vnets import config as vnet_files
+from kvorum.network.vnets import forwards as vnet_forwards
+from kvorum.network.vnets import model as vnet_model
 from kvorum.notifications.configuration import Configuration
 from kvorum.operations.vm.images import catalogue
 from kvorum.replication.jobs.config import jobs
@@ -97,6 +100,12 @@ SAMPLES = {
     "\ttarget mail-to-root\n\tmatch-severity error,warning\n\tmode any\n\tinvert-match 0\n",
     "status.cfg": "influxdb: home\n\tserver 192.0.2.20\n\tport 8086\n\tinfluxdbproto https\n\tdisable 1\n"
     "\tverify-certificate 0\n\ngraphite: carbon\n\tserver 192.0.2.21\n\tport 2003\n\tproto tcp\n",
+    "sdn/zones.cfg": "vxlan: lab\n\tkvorum-private 1\n\tmtu 1400\n\tpeers 192.0.2.1,192.0.2.2\n\n"
+    "vlan: lan\n\tbridge vmbr0\n",
+    "sdn/vnets.cfg": "vnet: lab\n\tzone lab\n\ttag 7\n\tisolate-ports 1\n\tkvorum-allow 192.0.2.0/24\n",
+    "sdn/subnets.cfg": "subnet: lab-10.7.0.0-24\n\tvnet lab\n\tgateway 10.7.0.1\n\tsnat 1\n"
+    "\tdhcp-range start-address=10.7.0.2,end-address=10.7.0.9\n",
+    "sdn/forwards.cfg": "forward: tcp-8080\n\tguest 100\n\tto-port 80\n",
     "priv/acme/plugins.cfg": "dns: home\n\tapi cf\n\tdata Q0ZfS2V5PTE=\n\tvalidation-delay 60\n"
     "\tnodes alpha,bravo\n\tdisable 0\n",
     "priv/notifications.cfg": "smtp: relay\n\tpassword hunter2 #3\n",
@@ -189,6 +198,10 @@ def _ha(read: Callable[[ha.HaFile], ha.Found[object]], path: str, store: Store, 
     return read(ha.HaFile.parse(path, text)).entries
 
 
+def _networks(kind: vnet_files.Kind, store: Store, text: str) -> object:
+    return vnet_model.build(vnet_files.read(lambda path: text if path == kind.file else SAMPLES[path]))
+
+
 MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
     "storage.cfg": lambda store, text: [
         (each.type, each.id, each.disabled, each.shared, _options(each.options))
@@ -216,6 +229,8 @@ MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
         (metric_servers.is_disabled(each), metric_servers.server_of(each, ""))
         for each in metric_servers.entries(metric_servers.parse(text)).values()
     ],
+    **{kind.file: partial(_networks, kind) for kind in vnet_files.Kind},
+    "sdn/forwards.cfg": lambda store, text: list(vnet_forwards.parse(text)),
     "priv/acme/plugins.cfg": lambda store, text: [
         acme_plugins.usable(acme_plugins.parse(text), "home", node) for node in ("alpha", "bravo")
     ],

@@ -1332,6 +1332,183 @@ export interface Answers {
       maxdisk?: number;
     } | { id: string; type: "pool"; pool: string }>;
   };
+  "GET /cluster/sdn": { data: Array<{ id: string }> };
+  "PUT /cluster/sdn": { data: string };
+  "GET /cluster/sdn/ipams": { data: Array<{ ipam: string; type: "pve" }> };
+  "GET /cluster/sdn/ipams/{}": { data: { ipam: string; type: "pve" } };
+  "GET /cluster/sdn/ipams/{}/status": {
+    data: Array<{
+      zone: string;
+      vnet: string;
+      subnet: string;
+      ip: string;
+      mac?: string;
+      vmid?: string;
+      hostname?: string;
+      gateway?: 0 | 1;
+    }>;
+  };
+  "DELETE /cluster/sdn/lock": { data: null };
+  "POST /cluster/sdn/lock": { data: string };
+  "POST /cluster/sdn/rollback": { data: null };
+  "GET /cluster/sdn/vnets": {
+    data: Array<{
+      alias?: string;
+      "isolate-ports"?: 0 | 1;
+      tag?: number | string;
+      vlanaware?: 0 | 1;
+      "kvorum-allow"?: string;
+      "kvorum-address"?: string;
+      vnet: string;
+      type: string;
+      zone?: string;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+      "kvorum-trouble"?: string;
+    }>;
+  };
+  "POST /cluster/sdn/vnets": { data: null };
+  "DELETE /cluster/sdn/vnets/{}": { data: null };
+  "GET /cluster/sdn/vnets/{}": {
+    data: {
+      alias?: string;
+      "isolate-ports"?: 0 | 1;
+      tag?: number | string;
+      vlanaware?: 0 | 1;
+      "kvorum-allow"?: string;
+      "kvorum-address"?: string;
+      vnet: string;
+      type: string;
+      zone?: string;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /cluster/sdn/vnets/{}": { data: null };
+  "GET /cluster/sdn/vnets/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/sdn/vnets/{}/firewall/rules": { data: Array<{ [key: string]: unknown }> };
+  "DELETE /cluster/sdn/vnets/{}/ips": { data: null };
+  "POST /cluster/sdn/vnets/{}/ips": { data: null };
+  "PUT /cluster/sdn/vnets/{}/ips": { data: null };
+  "GET /cluster/sdn/vnets/{}/subnets": {
+    data: Array<{
+      "dhcp-dns-server"?: string;
+      dnszoneprefix?: string;
+      gateway?: string;
+      snat?: 0 | 1;
+      subnet: string;
+      id: string;
+      type: string;
+      vnet?: string;
+      zone?: string;
+      cidr?: string;
+      network?: string;
+      mask?: string;
+      "dhcp-range"?: Array<{ [key: string]: string }>;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+    }>;
+  };
+  "POST /cluster/sdn/vnets/{}/subnets": { data: null };
+  "DELETE /cluster/sdn/vnets/{}/subnets/{}": { data: null };
+  "GET /cluster/sdn/vnets/{}/subnets/{}": {
+    data: {
+      "dhcp-dns-server"?: string;
+      dnszoneprefix?: string;
+      gateway?: string;
+      snat?: 0 | 1;
+      subnet: string;
+      id: string;
+      type: string;
+      vnet?: string;
+      zone?: string;
+      cidr?: string;
+      network?: string;
+      mask?: string;
+      "dhcp-range"?: Array<{ [key: string]: string }>;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+    };
+  };
+  "PUT /cluster/sdn/vnets/{}/subnets/{}": { data: null };
+  "GET /cluster/sdn/zones": {
+    data: Array<{
+      bridge?: string;
+      dhcp?: string;
+      dnszone?: string;
+      ipam?: string;
+      mtu?: number | string;
+      nodes?: string;
+      peers?: string;
+      "vxlan-port"?: number | string;
+      "kvorum-private"?: 0 | 1;
+      "advertise-subnets"?: 0 | 1;
+      "bridge-disable-mac-learning"?: 0 | 1;
+      controller?: string;
+      "disable-arp-nd-suppression"?: 0 | 1;
+      dns?: string;
+      "dp-id"?: number | string;
+      exitnodes?: string;
+      "exitnodes-local-routing"?: 0 | 1;
+      "exitnodes-primary"?: string;
+      fabric?: string;
+      mac?: string;
+      reversedns?: string;
+      "rt-import"?: string;
+      tag?: number | string;
+      "vlan-protocol"?: string;
+      "vrf-vxlan"?: number | string;
+      zone: string;
+      type: string;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+      "kvorum-trouble"?: string;
+    }>;
+  };
+  "POST /cluster/sdn/zones": { data: null };
+  "DELETE /cluster/sdn/zones/{}": { data: null };
+  "GET /cluster/sdn/zones/{}": {
+    data: {
+      bridge?: string;
+      dhcp?: string;
+      dnszone?: string;
+      ipam?: string;
+      mtu?: number | string;
+      nodes?: string;
+      peers?: string;
+      "vxlan-port"?: number | string;
+      "kvorum-private"?: 0 | 1;
+      "advertise-subnets"?: 0 | 1;
+      "bridge-disable-mac-learning"?: 0 | 1;
+      controller?: string;
+      "disable-arp-nd-suppression"?: 0 | 1;
+      dns?: string;
+      "dp-id"?: number | string;
+      exitnodes?: string;
+      "exitnodes-local-routing"?: 0 | 1;
+      "exitnodes-primary"?: string;
+      fabric?: string;
+      mac?: string;
+      reversedns?: string;
+      "rt-import"?: string;
+      tag?: number | string;
+      "vlan-protocol"?: string;
+      "vrf-vxlan"?: number | string;
+      zone: string;
+      type: string;
+      digest?: string;
+      state?: "new" | "changed" | "deleted";
+      pending?: { [key: string]: unknown };
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /cluster/sdn/zones/{}": { data: null };
   "GET /cluster/status": {
     data: Array<{
       type: "cluster" | "node";
@@ -1397,6 +1574,31 @@ export interface Answers {
     }>;
   };
   "GET /kvorum/cluster/fingerprint": { data: string };
+  "GET /kvorum/cluster/forwards": {
+    data: Array<{
+      port: number;
+      protocol: string;
+      vmid: number;
+      "to-port": number;
+      network?: string;
+      address?: string;
+      reach?: string;
+      trouble?: string;
+    }>;
+  };
+  "POST /kvorum/cluster/forwards": {
+    data: {
+      port: number;
+      protocol: string;
+      vmid: number;
+      "to-port": number;
+      network?: string;
+      address?: string;
+      reach?: string;
+      trouble?: string;
+    };
+  };
+  "DELETE /kvorum/cluster/forwards/{}": { data: null };
   "GET /kvorum/cluster/ha": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/ha/fence-confirm": { data: null };
   "DELETE /kvorum/cluster/ha/fence-devices/{}": { data: null };
@@ -1514,6 +1716,84 @@ export interface Answers {
       error?: string;
     }>;
   };
+  "GET /kvorum/cluster/networks": {
+    data: Array<{
+      name: string;
+      zone: string;
+      type: string;
+      state?: string;
+      trouble?: string;
+      comment?: string;
+      tag?: number;
+      mtu?: number;
+      nodes: Array<string>;
+      ranges: Array<string>;
+      gateway?: string;
+      "gateway-node"?: string;
+      domain?: string;
+      nat: 0 | 1;
+      allow: Array<string>;
+      address?: string;
+      guests: Array<{
+        vmid: number;
+        type: string;
+        node: string;
+        address?: string;
+        mac?: string;
+        hostname?: string;
+      }>;
+      forwards: Array<{
+        port: number;
+        protocol: string;
+        vmid: number;
+        "to-port": number;
+        network?: string;
+        address?: string;
+        reach?: string;
+        trouble?: string;
+      }>;
+    }>;
+  };
+  "POST /kvorum/cluster/networks": {
+    data: {
+      name: string;
+      zone: string;
+      type: string;
+      state?: string;
+      trouble?: string;
+      comment?: string;
+      tag?: number;
+      mtu?: number;
+      nodes: Array<string>;
+      ranges: Array<string>;
+      gateway?: string;
+      "gateway-node"?: string;
+      domain?: string;
+      nat: 0 | 1;
+      allow: Array<string>;
+      address?: string;
+      guests: Array<{
+        vmid: number;
+        type: string;
+        node: string;
+        address?: string;
+        mac?: string;
+        hostname?: string;
+      }>;
+      forwards: Array<{
+        port: number;
+        protocol: string;
+        vmid: number;
+        "to-port": number;
+        network?: string;
+        address?: string;
+        reach?: string;
+        trouble?: string;
+      }>;
+    };
+  };
+  "DELETE /kvorum/cluster/networks/{}": { data: null };
+  "PUT /kvorum/cluster/networks/{}": { data: null };
   "GET /kvorum/cluster/nodes": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/nodes/{}": { data: Array<{ name: string; subdir: string }> };
   "DELETE /kvorum/cluster/nodes/{}/page-certificate": { data: 0 | 1 };
@@ -3663,6 +3943,17 @@ export interface Answers {
   "GET /nodes/{}/scan/pbs": { data: Array<{ store: string; comment?: string }> };
   "GET /nodes/{}/scan/zfs": { data: Array<{ pool: string }> };
   "GET /nodes/{}/sdn": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/sdn/zones": {
+    data: Array<{ zone: string; status: "available" | "pending" | "error" }>;
+  };
+  "GET /nodes/{}/sdn/zones/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/sdn/zones/{}/content": {
+    data: Array<{
+      vnet: string;
+      status: "available" | "pending" | "error";
+      statusmsg?: string;
+    }>;
+  };
   "POST /nodes/{}/services/{}/reload": { data: string };
   "POST /nodes/{}/services/{}/restart": { data: string };
   "POST /nodes/{}/services/{}/start": { data: string };

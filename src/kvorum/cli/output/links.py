@@ -31,9 +31,9 @@ def status(value: object, presentation: Presentation) -> str:
     parts = []
     if links:
         head = ["Node", "To", "Link", "Address", "To address", "State", "Latency", "Loss", "Downs"]
-        parts.append(_columns([head, *links]))
+        parts.append(columns([head, *links]))
     if clocks:
-        parts.append(_columns([["Node", "To", "Clock ahead", "Unsure"], *clocks]))
+        parts.append(columns([["Node", "To", "Clock ahead", "Unsure"], *clocks]))
     warnings = [str(row.get("sentence")) for row in _rows(value, "warnings")]
     silent_nodes = value.get("silent") if isinstance(value, dict) else None
     warnings += [f"{node} has not reported its links and clocks yet." for node in silent_nodes or ()]
@@ -52,7 +52,8 @@ def _number(row: dict[str, object], key: str) -> float:
     return float(value) if isinstance(value, int | float) else 0.0
 
 
-def _columns(rows: Sequence[Sequence[str]]) -> str:
+def columns(rows: Sequence[Sequence[str]]) -> str:
+    """Returns rows as aligned columns."""
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     return "".join(
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() + "\n"

@@ -9,11 +9,10 @@ import socket
 import ssl
 from collections.abc import Sequence
 
-import psutil
-
 from kvorum.cluster.keys import certificates
 from kvorum.cluster.keys.certificates import Pair
 from kvorum.cluster.keys.page_certificate import FORMER, NODE, OWN, active_certificate_name, former_files
+from kvorum.core.own_interfaces import own_entries
 from kvorum.core.paths import Paths
 from kvorum.store import Edit, MakeDirectory, Store, edit_files
 
@@ -82,10 +81,8 @@ def trusting_nodes(store: Store) -> ssl.SSLContext | None:
 def local_addresses() -> list[str]:
     """Returns this node's own addresses, without loopback and link-local ones."""
     addresses = []
-    for entries in psutil.net_if_addrs().values():
-        for entry in entries:
-            if entry.family not in (socket.AF_INET, socket.AF_INET6):
-                continue
+    for entry in own_entries():
+        if entry.family in (socket.AF_INET, socket.AF_INET6):
             address = ipaddress.ip_address(entry.address.partition("%")[0])
             if not (address.is_loopback or address.is_link_local):
                 addresses.append(str(address))

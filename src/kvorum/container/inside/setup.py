@@ -84,16 +84,18 @@ async def personalise(
     return Found(ostype or identity.ostype(files), identity.architecture(files))
 
 
-async def set_up(tree: Tree, config: ContainerConfig, log: Log, *, has_apparmor: bool = False) -> bool:
+async def set_up(
+    tree: Tree, config: ContainerConfig, log: Log, *, has_apparmor: bool = False, dns: Resolver | None = None
+) -> bool:
     """Write a stopped container's names, time zone and network. Raises ``GuestError`` if it can't be read.
 
     A file that can't be written gives a warning, so that a container with a full volume still starts. Returns
-    whether its next boot installs the ``standard`` packages.
+    whether its next boot installs the ``standard`` packages. ``dns`` replaces the node's name servers.
     """
     if config.ostype == _UNMANAGED or any(m.read_only for m in config.mounts.values() if m.path == "/"):
         return False
     async with session.opened(tree) as jail:
-        node, zone = await asyncio.to_thread(lambda: (node_dns(), _zone(config.timezone)))
+        node, zone = await asyncio.to_thread(lambda: (dns or node_dns(), _zone(config.timezone)))
         seen = (*system.SEEN, *network.SEEN, _INIT, *([f"{system.ZONES}/{zone.name}"] if zone else ()))
         files = await jail.look((*system.READ, *network.READ), (*seen, standard.PENDING))
         plan = await asyncio.to_thread(plan_start, files, config, node, zone)

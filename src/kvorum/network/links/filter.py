@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from kvorum.core import property_string
@@ -45,9 +45,13 @@ class Filtering:
     guests: frozenset[int] = frozenset()
     """The cluster's guests whose rules would be in force on the node."""
     tracks_bridges: bool = True
+    unusable: Mapping[str, str] = field(default_factory=dict)
+    """Says for each guests' network that the node can't offer why that is so, and what to do."""
 
     def check(self, vmid: int, key: str, nic: Nic, *, is_behind_nat: bool) -> None:
-        """Raise ``GuestError`` if a card should be filtered, but can't be."""
+        """Raise ``GuestError`` if a card should be filtered, but can't be, or if its network is unusable."""
+        if refusal := self.unusable.get(nic.bridge or ""):
+            raise GuestError(f"{key}: {refusal}")
         if vmid not in self.guests or not _has_firewall(nic):
             return
         if is_behind_nat:
@@ -73,9 +77,9 @@ class CardFilter(Protocol):
         """Returns the facts by which ``admit`` refuses a card."""
 
     async def admit(self, port: Port) -> None:
-        """Put a card's rules in force. Call this before its interface is created or connected.
+        """Put a card's rules and network in force. Call this before its interface is created or connected.
 
-        Raises ``GuestError`` if the card should be filtered, but can't be.
+        Raises ``GuestError`` if the card should be filtered, but can't be, or if it gets no address.
         """
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:

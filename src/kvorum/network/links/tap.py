@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.own_interfaces import ISOLATING_GROUP, VNET_GROUP, group_of
 from kvorum.core.small_files import value_in
 from kvorum.network import rtnetlink
 from kvorum.network.links import wiring
@@ -126,7 +127,9 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
         ).because(ErrorCode.BRIDGE_MISSING, bridge=name)
     vlan_aware = value_in(folder / "bridge" / "vlan_filtering") == "1"
     ports = sorted(path.name for path in (folder / "brif").iterdir()) if (folder / "brif").is_dir() else []
-    return Bridge(name, vlan_aware, int((folder / "mtu").read_text()), tuple(ports))
+    mtu, group = int((folder / "mtu").read_text()), group_of(name, root)
+    is_vnet = group in (VNET_GROUP, ISOLATING_GROUP)
+    return Bridge(name, vlan_aware, mtu, tuple(ports), is_vnet, group == ISOLATING_GROUP)
 
 
 def _open(name: str, key: str, nic: Nic, bridge: str) -> OpenTap:
@@ -213,6 +216,8 @@ def plug(name: str, key: str, plan: Cable) -> bool:
             wiring.make_vlan_bridge(key, plan)
         tap, master = socket.if_nametoindex(name), socket.if_nametoindex(plan.bridge)
         rtnetlink.change(tap, mtu=plan.mtu, master=master, mac=plan.address)
+        if plan.is_isolated:
+            rtnetlink.set_isolated(tap, True)
         if plan.untagged is not None:
             wiring.set_vlans(key, tap, plan)
         one_way = bool(plan.rate_bytes_s) and not wiring.set_rate(tap, plan)

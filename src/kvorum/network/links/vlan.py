@@ -38,6 +38,9 @@ class Bridge:
     vlan_aware: bool = False
     mtu: int = 1500
     ports: tuple[str, ...] = ()
+    is_vnet: bool = False
+    isolates: bool = False
+    """Whether the guests on this node can't reach each other."""
 
     def without_guests(self) -> Bridge:
         """Returns the bridge with only the node's own ports."""
@@ -73,6 +76,7 @@ class Cable:
     rate_bytes_s: int = 0
     """The highest rate in each direction; 0 for no limit."""
     queues: int = 1
+    is_isolated: bool = False
 
 
 def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
@@ -94,6 +98,9 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
             f"{MIN_RATE_BYTES_S / 1e6:g} to {MAX_RATE_BYTES_S / 1e6:g} MB/s, or remove 'rate'"
         )
     plan = Cable(bridge.name, mtu, _tap_address(nic.mac), rate_bytes_s=nic.rate_bytes_s, queues=nic.queues)
+    plan = replace(plan, is_isolated=bridge.isolates)
+    if bridge.is_vnet and not bridge.vlan_aware and (tag or trunks):
+        raise GuestError(f"{key}: network '{bridge.name}' has no VLANs; remove 'tag' and 'trunks'")
     if bridge.vlan_aware:
         untagged = tag or DEFAULT_VLAN
         tagged = trunks or (() if tag else ((FIRST_VLAN, LAST_VLAN),))

@@ -129,8 +129,8 @@ class NetworkFilter(NodePath):
     ) = Field(
         None,
         description=(
-            "List only interfaces of this type. 'any_bridge' and 'any_local_bridge' match Linux and OVS "
-            "bridges; 'include_sdn' matches every interface."
+            "List only interfaces of this type. 'any_local_bridge' matches Linux and OVS bridges, and "
+            "'any_bridge' also the guests' networks. 'include_sdn' adds these to all interfaces."
         ),
     )
 
@@ -360,9 +360,23 @@ async def index(ctx: Context, p: NetworkFilter) -> Annotated[Page[InterfaceRow],
     """
     files = ctx.service(HostFiles)
     rows = [row for row in await _rows(ctx) if network.matches_type(row, p.type)]
+    if p.type in ("vnet", "any_bridge", "include_sdn") and ctx.store.names("sdn"):
+        rows += _vnet_rows(ctx)
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
     extra_fields = {} if pending is None else {"changes": network_config.difference(current, pending)}
     return Page(rows, len(rows), extra_fields)
+
+
+def _vnet_rows(ctx: Context) -> list[Row]:
+    """Returns the guests' networks on this node that the caller may use or see."""
+    from kvorum.network.vnets import stored
+
+    return [
+        {"iface": name, "type": "vnet", "active": True, **({"comments": vnet.alias} if vnet.alias else {})}
+        for name, vnet in stored.applied(ctx.store).vnets.items()
+        if vnet.is_on(ctx.store.node)
+        and any(ctx.allowed(f"/sdn/zones/{vnet.zone}/{name}", each) for each in ("SDN.Use", "SDN.Audit"))
+    ]
 
 
 @method("GET", "/nodes/{node}/network/{iface}", permission=AUDIT, where=Where.NODE, protected=True)

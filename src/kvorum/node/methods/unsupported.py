@@ -1,4 +1,4 @@
-"""API methods for features that Kvorum does not have (Ceph, SDN, …).
+"""API methods for features that Kvorum does not have (Ceph, SDN controllers, …).
 
 Existing clients call these methods routinely and would fail on an error, so the methods return empty answers.
 Each row of ``_EMPTY`` declares one method with its path, permission and answer.
@@ -27,12 +27,9 @@ from kvorum.node.methods.models import CLUSTER_AUDIT, NodePath, Row
 _NO_EFFECT = "Has no effect: the answer is always empty."
 
 
-class VnetList(Parameters):
+class SdnList(Parameters):
     pending: Boolean | None = Field(None, description=_NO_EFFECT)
     running: Boolean | None = Field(None, description=_NO_EFFECT)
-
-
-class SdnList(VnetList):
     type: str | None = Field(None, description=_NO_EFFECT)
 
 
@@ -46,7 +43,6 @@ class CephScope(Parameters):
 
 _ANY = LoggedIn()
 _CEPH = Privilege("/", "Sys.Audit", "Datastore.Audit", any_of=True)
-_SDN = Privilege("/sdn", "SDN.Audit")
 _NO_DAEMONS: Row = {"mds": {}, "mgr": {}, "mon": {}, "node": {}, "osd": []}
 
 _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], ...] = (
@@ -113,35 +109,19 @@ _EMPTY: tuple[tuple[str, type[Parameters], Requirement, list[Row] | Row, str], .
         [],
         "Get an empty list of Ceph placement rules. Kvorum does not manage Ceph.",
     ),
-    ("/cluster/sdn/vnets", VnetList, _ANY, [], "Get an empty list of virtual networks. Kvorum has no SDN."),
-    ("/cluster/sdn/zones", SdnList, _ANY, [], "Get an empty list of SDN zones. Kvorum has no SDN."),
     (
         "/cluster/sdn/controllers",
         SdnList,
         _ANY,
         [],
-        "Get an empty list of SDN controllers. Kvorum has no SDN.",
-    ),
-    (
-        "/cluster/sdn/ipams",
-        TypeFilter,
-        _ANY,
-        [],
-        "Get an empty list of IP address managers. Kvorum has no SDN.",
+        "Get an empty list of SDN controllers. Kvorum has no EVPN.",
     ),
     (
         "/cluster/sdn/dns",
         TypeFilter,
         _ANY,
         [],
-        "Get an empty list of DNS servers for SDN. Kvorum has no SDN.",
-    ),
-    (
-        "/nodes/{node}/sdn/zones",
-        NodePath,
-        _ANY,
-        [],
-        "Get an empty list of a node's SDN zones. Kvorum has no SDN.",
+        "Get an empty list of DNS servers for SDN. Kvorum updates no outside server.",
     ),
 )
 
@@ -161,9 +141,3 @@ def _declare(
 
 for _row in _EMPTY:
     _declare(*_row)
-
-
-@method("GET", "/cluster/sdn", permission=_SDN)
-async def sdn_index(ctx: Context, p: NoParameters) -> list[Row]:
-    """List the subpaths for software-defined networking (SDN), which Kvorum does not have."""
-    return [{"id": name} for name in ("vnets", "zones", "controllers", "ipams", "dns")]

@@ -23,7 +23,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, result
-from kvorum.guests import firewall, windows_passwords
+from kvorum.guests import addresses, firewall, windows_passwords
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
@@ -138,6 +138,9 @@ class Clones:
         ):
             config, copies = self.check(options)
             clone = plan.clone_of(config, options, config.type.config_path(self._store.node, options.newid))
+            if own_addresses := addresses.for_clone(self._store, clone):
+                clone = clone.edit(own_addresses)
+                log.line("Note: the clone gets its own address by DHCP, instead of its original's")
             if isinstance(clone, VmConfig) and plan.cloudinit_drives(config, options.snapshot):
                 if options.node not in ("", self._store.node):  # an old node would ignore the new id
                     check_peers(self._store, "A clone with cloud-init for another node")

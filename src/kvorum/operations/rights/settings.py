@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from kvorum.access.objects import BRIDGES
 from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.vm_config import cloud
 from kvorum.interface import Context
+from kvorum.network.bridge_rights import bridge_path
 from kvorum.storage.names import content
 from kvorum.vm.machine.devices import device_for
 
@@ -212,7 +212,7 @@ def _check_bridge(ctx: Context, key: str, nic: Nic) -> None:
             f"{key}: only root can add a network card without a bridge, because it reaches every network "
             "of the node; add bridge=BRIDGE"
         )
-    path = f"{BRIDGES}/{nic.bridge}"
+    path = bridge_path(ctx.store, nic.bridge)
     if nic.tag and not nic.trunks:
         path += f"/{nic.tag}"
     if not ctx.allowed(path, "SDN.Use"):

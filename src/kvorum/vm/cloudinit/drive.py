@@ -17,12 +17,13 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.resolver import Resolver
 from kvorum.guests import windows_passwords
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.pending import Row
 from kvorum.guests.credentials import is_hash
-from kvorum.guests.node_dns import node_dns
+from kvorum.guests.node_dns import name_servers, node_dns
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.guests.windows_passwords import Passwords
@@ -106,7 +107,11 @@ class CloudInit:
         own = {**documents.generated(cloud if is_hash(cloud.password_hash) else masked), **snippets}
         password = MASK if self._password(config) else ""
         meta = documents.meta_data(cloud, instance.instance_id(cloud, own), password)
-        return {**documents.delivered(masked, await asyncio.to_thread(node_dns)), "meta": meta, **snippets}
+        return {**documents.delivered(masked, await self._dns(config)), "meta": meta, **snippets}
+
+    async def _dns(self, config: VmConfig) -> Resolver:
+        node = await asyncio.to_thread(node_dns)
+        return name_servers(self._store, config) or node
 
     async def write(self, config: VmConfig, key: str, warn: Warn = lambda text: None) -> VmConfig:
         """Write the current settings to the cloud-init drive. Raises ``GuestError`` or ``StorageError``.
@@ -117,7 +122,7 @@ class CloudInit:
         check_cloudinit(config)
         volume = config.disks[key].volume
         assert volume is not None
-        snippets, node = await self._snippets(cloud), await asyncio.to_thread(node_dns)
+        snippets, node = await self._snippets(cloud), await self._dns(config)
         own, password = {**documents.generated(cloud), **snippets}, self._password(config)
         meta = documents.meta_data(cloud, instance.instance_id(cloud, own), password)
         label, files = documents.files(cloud, {**documents.delivered(cloud, node), "meta": meta, **snippets})

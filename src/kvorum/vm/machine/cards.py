@@ -38,7 +38,7 @@ def nic_device(config: VmConfig, key: str, nic: Nic, link: Link) -> str:
         address = f"iobase={port:#x},irq={interrupt}"
     options = ""
     if nic.model == "virtio":
-        mtu = int(nic.options.get("mtu", "0"))
+        mtu = int(nic.options.get("mtu", link.is_vnet))
         if mtu := link.mtu if mtu == 1 else mtu:
             options += f",host_mtu={mtu}"
         if len(link.fds) > 1:

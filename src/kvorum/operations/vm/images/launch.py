@@ -15,6 +15,7 @@ from kvorum.access import put_in_pool
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, result
+from kvorum.guests import addresses as guest_addresses
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -24,6 +25,9 @@ from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.links.tap import tap_name
+from kvorum.network.vnets import stored
+from kvorum.network.vnets.ipam import Lease
+from kvorum.network.vnets.model import Vnet
 from kvorum.operations.vm.images import addresses, plan
 from kvorum.operations.vm.images.bases import ImageBases
 from kvorum.operations.vm.images.catalogue import Image
@@ -170,10 +174,22 @@ class Launcher:
         await power.start(self._manager, vmid, launch.who, log)
         log.line(detail(f"VM {vmid} is running"))
         config = IpConfig.parse(settings.get("ipconfig0", "ip=dhcp"))
-        if fixed := next((text.partition("/")[0] for text in (config.ip, config.ip6) if "/" in text), ""):
+        if leased := next(guest_addresses.leases_of(store, self._manager.registry.config(vmid)), None):
+            self._report_lease(launch, *leased[1:], log)
+        elif fixed := next((text.partition("/")[0] for text in (config.ip, config.ip6) if "/" in text), ""):
             self._report(launch, fixed, "will have the address {} when it has booted", log)
         elif launch.wait_s and (address := await self._find_address(launch, log)):
             self._report(launch, address, "has the address {}", log)
+
+    def _report_lease(self, launch: Launch, vnet: Vnet, lease: Lease, log: TaskLog) -> None:
+        store = self._manager.store
+        self._report(launch, str(lease.address), f"has the address {{}} in network '{vnet.name}'", log)
+        gateway = stored.gateways(store.read(stored.GATEWAYS)).get(vnet.name)
+        if vnet.is_private and gateway:
+            log.line(
+                f"Only node {gateway.node} and the network's guests reach that address. For other machines, "
+                f"run 'pvecm forward add PORT {launch.vmid} --to-port {launch.image.port or 22}'."
+            )
 
     async def _find_address(self, launch: Launch, log: TaskLog) -> str:
         """Returns the VM's address, or warns and returns ""."""

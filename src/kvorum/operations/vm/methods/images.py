@@ -7,7 +7,6 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.access.objects import BRIDGES
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.devices.disk import parse_size
@@ -29,6 +28,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.network.bridge_rights import bridge_path
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import NewSize, Setting, settings_of
 from kvorum.operations.rate import rate_kib_s
@@ -285,4 +285,4 @@ async def _default_storage(ctx: Context) -> str:
 def _default_bridge(ctx: Context) -> str:
     bridges = ctx.service(GuestManager).starter.resources.bridges()
     names = (plan.DEFAULT_BRIDGE,) if bridges is None else bridges
-    return plan.best_bridge([name for name in names if ctx.allowed(f"{BRIDGES}/{name}", "SDN.Use")])
+    return plan.best_bridge([name for name in names if ctx.allowed(bridge_path(ctx.store, name), "SDN.Use")])

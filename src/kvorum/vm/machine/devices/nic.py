@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from kvorum.core.guest_errors import QmpError
+from kvorum.core.own_interfaces import is_vnet
 from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links.filter import changing
@@ -52,8 +53,8 @@ class NicDevice(Device):
 
 def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
     """Returns a network card's fixed properties. Changing any of them means replacing the card."""
-    # A virtio card with mtu=1 tells the guest the bridge's MTU, so a new bridge needs a new card.
-    inherits_mtu = nic.model == "virtio" and int(nic.options.get("mtu", "0")) == 1
+    # A virtio card with mtu=1 or in a vnet tells the guest the bridge's MTU. A new bridge needs a new card.
+    inherits_mtu = nic.model == "virtio" and int(nic.options.get("mtu", is_vnet(nic.bridge or "lo"))) == 1
     fixed_bridge = nic.bridge if inherits_mtu else None
     options = {name: value for name, value in nic.options.items() if name not in _FREE_NIC}
     # A card without a bridge has no tap, so adding or removing the bridge needs a new card too.

@@ -1,0 +1,119 @@
+"""Gives the guests' cards their addresses in the networks that have DHCP (see ``network/vnets``).
+
+A card gets its address in the transaction that writes the card, so no address is given twice.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from ipaddress import IPv4Address
+
+from kvorum.core import property_string
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
+from kvorum.core.resolver import Resolver
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.vm_config.cloud import IpConfig
+from kvorum.network.vnets import config as files
+from kvorum.network.vnets import ipam, stored
+from kvorum.network.vnets.ipam import Card, Lease
+from kvorum.network.vnets.model import Vnet
+from kvorum.store import Edit, Store
+
+
+def follow(edit: Edit, config: GuestConfig) -> dict[Card, str]:
+    """Change the leases so that they fit a guest's cards. Returns why each card without an address has none.
+
+    The guest's start fails with that sentence.
+    """
+    store, networks = edit.store, stored.applied(edit.store)
+    cards = [] if config.template else [card for card in _all_cards(config) if card.bridge in networks.vnets]
+    try:
+        leases = stored.leases(store)
+    except KvorumError as error:
+        refusals = {card: str(error) for card in cards if networks.vnets[card.bridge].has_dhcp}
+    else:
+        guest = ipam.Guest(config.vmid, config.name, cards, keeps_unused=config.lock is not None)
+        changed, refusals = ipam.assign(leases, networks, guest, _labeller(store))
+        if changed is not leases:
+            edit.original(files.RUNNING)  # the network must still exist
+            edit.write(ipam.FILE, changed.render())
+    return refusals
+
+
+def follow_change(edit: Edit, before: GuestConfig | None, after: GuestConfig) -> None:
+    """Like ``follow``, but raises ``GuestError`` if a new or changed card gets no address.
+
+    A restored copy must be able to exist beside its original. So a locked guest may have another one's
+    addresses, and fails only at its start.
+    """
+    known = set(_all_cards(before)) if before else set()
+    is_arriving = after.lock is not None or (before is not None and before.lock is not None)
+    for card, refusal in follow(edit, after).items():
+        if card not in known and not (is_arriving and isinstance(refusal, ipam.Taken)):
+            raise GuestError(f"{card.key}: {refusal}")
+
+
+def cards_of(config: GuestConfig) -> Iterator[Card]:
+    """Yields a guest's cards that have a bridge."""
+    if isinstance(config, ContainerConfig):
+        for key, card in config.cards.items():
+            yield from [Card(key, card.bridge, card.mac, _static(card.ip))] if card.bridge else ()
+    elif isinstance(config, VmConfig):
+        for key, nic in config.nics.items():
+            ip = IpConfig.parse(config.text(key.replace("net", "ipconfig"))).ip
+            yield from [Card(key, nic.bridge, nic.mac, _static(ip))] if nic.bridge else ()
+
+
+def leases_of(store: Store, config: GuestConfig) -> Iterator[tuple[Card, Vnet, Lease]]:
+    """Yields a guest's cards that have an address."""
+    if vnets := stored.applied(store).vnets:
+        own = stored.readable_leases(store).by_guest.get(config.vmid, ())
+        for card in cards_of(config):
+            if vnet := vnets.get(card.bridge):
+                yield from ((card, vnet, each) for each in own if each.mac == card.mac and each.is_in(vnet))
+
+
+def name_servers(store: Store, config: GuestConfig) -> Resolver | None:
+    """Returns the name servers for a guest in a private network, which can't reach those of the node."""
+    vnets = stored.applied(store).vnets
+    found = [vnets.get(card.bridge) for card in cards_of(config)] if vnets else []
+    private = [vnet for vnet in found if vnet and vnet.is_private and vnet.served]
+    if not private or (len(private) < len(found) and not any(vnet.has_nat for vnet in private)):
+        return None  # another card leads out, and this server would refuse all public names
+    vnet = max(private, key=lambda each: each.has_nat)
+    return Resolver((str(vnet.served[0].dns_server or vnet.served[0].gateway),), (vnet.domain,))
+
+
+def for_clone(store: Store, config: GuestConfig) -> Mapping[str, str]:
+    """Returns the settings with which a clone asks for an address, instead of taking its original's."""
+    vnets, changes = stored.applied(store).vnets, {}
+    for card in cards_of(config) if vnets else ():
+        vnet = vnets.get(card.bridge)
+        if card.static and vnet and vnet.has_dhcp and any(card.static in e.network for e in vnet.served):
+            key = card.key if config.type is GuestType.CONTAINER else card.key.replace("net", "ipconfig")
+            parts = {**property_string.parse(config.text(key)), "ip": "dhcp"}
+            changes[key] = property_string.render({k: v for k, v in parts.items() if k != "gw"})
+    return changes
+
+
+def _all_cards(config: GuestConfig) -> list[Card]:
+    """Returns the present and the pending cards."""
+    cards = list(cards_of(config))
+    if config.pending.changes:
+        with contextlib.suppress(KvorumError, ValueError):
+            cards += cards_of(config.applied())
+    return list(dict.fromkeys(cards))
+
+
+def _static(text: str) -> IPv4Address | None:
+    return IPv4Address(text.partition("/")[0]) if "/" in text else None
+
+
+def _labeller(store: Store) -> ipam.Labeller:
+    paths = store.guests()
+    return lambda vmid: GuestType.of_path(paths[str(vmid)]).label(vmid) if str(vmid) in paths else ""

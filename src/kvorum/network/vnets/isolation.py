@@ -1,0 +1,82 @@
+"""Decides what the guests of a private network may reach. No I/O.
+
+``sdn/rules.py`` writes the same steps into the kernel, and the firewall's explanation asks ``deciding``.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Network, collapse_addresses
+
+from kvorum.network.vnets.model import Networks, Vnet
+
+NOT_INTERNET = tuple(
+    map(IPv4Network, ("10.0.0.0/8", "100.64.0.0/10", "169.254.0.0/16", "172.16.0.0/12", "192.168.0.0/16"))
+)
+"""The private, shared and link-local ranges (RFC 1918, 6598 and 3927).
+
+NAT gives a guest its node's address, which file servers, VPNs and a hoster's metadata service trust.
+"""
+_EVERYTHING = IPv4Network("0.0.0.0/0")
+
+
+class Why(enum.StrEnum):
+    """The reason for a step."""
+
+    OTHER_NETWORK = "other-network"
+    ALLOWED = "allowed"
+    NODE = "node"
+    NOT_INTERNET = "not-internet"
+    """A private range, a link of the cluster, or a simple zone."""
+    NAT = "nat"
+    NO_WAY_OUT = "no-way-out"
+
+
+@dataclass(frozen=True, slots=True)
+class Nodes:
+    """Where the cluster's nodes are."""
+
+    addresses: frozenset[IPv4Address] = frozenset()
+    links: frozenset[IPv4Network] = frozenset()
+    """The networks of Corosync's links."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """Decides about the new connections to some destinations."""
+
+    why: Why
+    destinations: tuple[IPv4Network, ...]
+
+    @property
+    def accepts(self) -> bool:
+        return self.why in (Why.ALLOWED, Why.NAT)
+
+
+def steps(vnet: Vnet, networks: Networks, nodes: Nodes) -> list[Step]:
+    """Returns the steps for what leaves a private network. The first that matches decides.
+
+    An allowed range opens no node. That takes the node's own address.
+    """
+    others = [each for each in networks.vnets.values() if each.name != vnet.name]
+    floating = (IPv4Network(each.address) for each in networks.private if each.address)
+    found = (
+        (Why.OTHER_NETWORK, _ranges(each for each in others if each.is_private)),
+        (Why.ALLOWED, [each for each in vnet.allowed if each.num_addresses == 1]),
+        (Why.NODE, [*map(IPv4Network, nodes.addresses), *floating]),
+        (Why.ALLOWED, [each for each in vnet.allowed if each.num_addresses > 1]),
+        (Why.NOT_INTERNET, [*NOT_INTERNET, *nodes.links, *_ranges(others)]),
+        (Why.NAT if vnet.has_nat else Why.NO_WAY_OUT, [_EVERYTHING]),
+    )
+    return [Step(why, tuple(collapse_addresses(ranges))) for why, ranges in found if ranges]
+
+
+def deciding(vnet: Vnet, networks: Networks, nodes: Nodes, destination: IPv4Address) -> Step:
+    """Returns the step that decides about a destination outside of the network. Forwards come before it."""
+    return next(s for s in steps(vnet, networks, nodes) if any(destination in e for e in s.destinations))
+
+
+def _ranges(vnets: Iterable[Vnet]) -> list[IPv4Network]:
+    return [IPv4Network(subnet.network) for vnet in vnets for subnet in vnet.served]

@@ -1,0 +1,6 @@
+"""Sets up the guests' networks on each node, and offers them in the API. ``network/vnets`` reads their files.
+
+await changes.apply(ctx, change)        # checks all nodes, and writes the files in one transaction
+async with loader.running():            # each node follows the files
+    await loader.admit(port)            # before a guest's card is connected
+"""

@@ -1,0 +1,44 @@
+"""Makes the kernel forget the connections of forwards that have changed. This blocks, and raises ``OSError``.
+
+NAT looks only at a connection's first packet. A steady UDP flow, such as a VPN's, would keep its old target
+for ever. The numbers come from linux/netfilter/nfnetlink_conntrack.h.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Address
+
+from kvorum.core import netlink
+from kvorum.core.netlink import NESTED, attribute, attributes
+from kvorum.firewall.netfilter import header
+
+_GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
+_ORIGINAL, _REPLY, _STATUS = 1, 2, 3
+_ADDRESSES, _PORTS = 1, 2
+_SOURCE, _DESTINATION = 1, 2
+_PROTOCOL, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3
+_ANSWERED, _REDIRECTED = 0x02, 0x20
+_PROTOCOLS = {socket.IPPROTO_TCP: "tcp", socket.IPPROTO_UDP: "udp"}
+
+Targets = Mapping[tuple[str, int], tuple[IPv4Address, int] | None]
+"""Maps a protocol and a port to where its connections go now. ``None`` stands for a removed forward."""
+
+
+def forget_stale(targets: Targets, own: Collection[IPv4Address]) -> None:
+    """Remove the connections to the ``own`` addresses that lead elsewhere than their forward does."""
+    for answer in netlink.request(netlink.NETFILTER, _GET, header(socket.AF_INET), netlink.DUMP):
+        entry = attributes(answer[4:])
+        original, reply = attributes(entry[_ORIGINAL]), attributes(entry[_REPLY])
+        ports, status = attributes(original[_PORTS]), int.from_bytes(entry[_STATUS])
+        key = (_PROTOCOLS.get(ports[_PROTOCOL][0], ""), int.from_bytes(ports.get(_DESTINATION_PORT, b"")))
+        if key not in targets or IPv4Address(attributes(original[_ADDRESSES])[_DESTINATION]) not in own:
+            continue
+        address = IPv4Address(attributes(reply[_ADDRESSES])[_SOURCE])
+        is_elsewhere = (address, int.from_bytes(attributes(reply[_PORTS])[_SOURCE_PORT])) != targets[key]
+        if is_elsewhere and (status & _REDIRECTED or not status & _ANSWERED):
+            request = header(socket.AF_INET) + attribute(_ORIGINAL | NESTED, entry[_ORIGINAL])
+            with contextlib.suppress(FileNotFoundError):
+                netlink.request(netlink.NETFILTER, _DELETE, request)

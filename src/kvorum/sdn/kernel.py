@@ -1,0 +1,88 @@
+"""Puts a plan into this node's kernel, in an order that never leaves a private network open."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from ipaddress import IPv4Address
+from pathlib import Path
+
+from kvorum.core import netlink
+from kvorum.core.errors import KvorumError
+from kvorum.firewall import netfilter
+from kvorum.firewall.kernel import run_nft
+from kvorum.network.kernel import Link
+from kvorum.sdn import arp, connections, links, rules
+from kvorum.sdn.plan import Plan
+
+_EVENTS = 0x1 | 0x10 | 0x40 | 1 << 23
+"""RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV4_ROUTE and RTNLGRP_IPV4_NETCONF: rtnetlink(7)."""
+
+
+def changes() -> AsyncIterator[None]:
+    """Yields whenever an interface, an address, a route or forwarding changes."""
+    return netlink.events(netlink.ROUTE, _EVENTS)
+
+
+class Kernel:
+    """This node's devices and rules for the networks. The methods block."""
+
+    def __init__(self, folder: Path) -> None:
+        """``folder`` has a file while the kernel may have anything, so that the next daemon cleans up."""
+        self._record = folder / "forwarding"
+        self._forwarding = links.Forwarding(self._record)
+        self._loaded: tuple[str, int | None] | None = None
+        """The last script, and the number of the table that it has made."""
+        self._targets: connections.Targets = {}
+
+    @property
+    def is_used(self) -> bool:
+        return self._record.exists()
+
+    def load(self, plan: Plan, present: Sequence[Link]) -> dict[str, str]:
+        """Bring the kernel up to date, and return why each vnet that lacks something does.
+
+        Raises ``KvorumError`` or ``OSError`` if the rules can't be loaded. No device is made then.
+        """
+        if not self.is_used:
+            self._record.parent.mkdir(parents=True, exist_ok=True)
+            self._record.touch()
+        own = [link for link in present if not (link.is_vnet or link.loopback) and rules.can_name(link.name)]
+        addressed = (link.name for link in own if any(each.interface.version == 4 for each in link.addresses))
+        guarded = self._forwarding.guarded(addressed) if plan.routes else set()
+        self._forwarding.stop_others(guarded)
+        links.remove_others(plan, present)
+        self._load_rules(rules.script(plan, guarded))
+        by_name, failures = {link.name: link for link in present}, {}
+        for name, bridge in plan.bridges.items():
+            try:
+                links.set_up(bridge, by_name)
+            except (KvorumError, OSError) as error:
+                failures[name] = getattr(error, "strerror", "") or str(error).partition("; ")[0]
+        self._forwarding.start(guarded, (each.vnet.name for each in plan.gateways if each.vnet.served))
+        links.add_moving(plan, by_name)
+        self._forget_connections(plan)
+        if not (plan.bridges or plan.kept or plan.translations):
+            self._record.unlink()
+        return failures
+
+    def announce(self, plan: Plan) -> None:
+        """Tell the other nodes' bridges and the neighbours that the gateways and their addresses are here."""
+        for bridge in (each for each in plan.gateways if each.vnet.is_private):
+            for subnet in bridge.vnet.served:
+                arp.announce(bridge.vnet.name, IPv4Address(subnet.gateway))
+        for address, interface in plan.moving.items():
+            arp.announce(interface, address)
+
+    def _load_rules(self, script: str) -> None:
+        if self._loaded != (script, netfilter.table_handle(*rules.TABLE.split())):
+            run_nft("--file", "-", script=script)
+            self._loaded = script, netfilter.table_handle(*rules.TABLE.split())
+
+    def _forget_connections(self, plan: Plan) -> None:
+        targets = {(e.forward.protocol, e.forward.port): (e.address, e.port) for e in plan.translations}
+        keys = targets.keys() | self._targets.keys()
+        if changed := {key: targets.get(key) for key in keys if targets.get(key) != self._targets.get(key)}:
+            with contextlib.suppress(OSError):  # the kernel lacks nf_conntrack_netlink
+                connections.forget_stale(changed, {*plan.nodes.addresses, *plan.moving})
+        self._targets = targets

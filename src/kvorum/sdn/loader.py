@@ -1,0 +1,249 @@
+"""Keeps this node in step with the networks in force, and publishes its ``Report``.
+
+    async with loader.running():        # sets the networks up, and then follows the store and the kernel
+        await loader.admit(port)        # before a guest's card is connected
+
+What the loader has set up works on without pvedaemon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import logging
+import socket
+import zlib
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from ipaddress import IPv4Address
+
+import msgspec
+
+from kvorum.core import clock
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.memo import Memo
+from kvorum.core.reconciler import Reconciler, Signal, running
+from kvorum.firewall import needs, netfilter
+from kvorum.network import kernel as links
+from kvorum.network import rtnetlink
+from kvorum.network.vnets import forwards, stored
+from kvorum.network.vnets.ipam import Leases
+from kvorum.network.vnets.model import Networks
+from kvorum.network.vnets.stored import Report
+from kvorum.sdn import checks, host, kernel, plan
+from kvorum.sdn.dnsmasq import Servers
+from kvorum.sdn.election import Election
+from kvorum.sdn.host import Host
+from kvorum.sdn.kernel import Kernel
+from kvorum.sdn.plan import Plan
+from kvorum.store import Edit, Store
+
+log = logging.getLogger(__name__)
+
+LOOK_S, RETRY_S = 60.0, 5.0
+"""How often the loader looks at what has no event, such as port 53: usually, and after a failure."""
+REPEAT_S = 1.0
+"""When an announcement is repeated. The former gateway may have sent frames after the first one."""
+
+
+class NetworkLoader:
+    """This node's networks. Without a ``system``, as under ``kvorum serve``, it only reports."""
+
+    def __init__(
+        self,
+        store: Store,
+        system: tuple[Kernel, Servers] | None,
+        election: Election,
+        on_change: Callable[[], None],
+    ) -> None:
+        """``on_change`` is called when this node may have other bridges."""
+        self._store, self._system, self._election, self._on_change = store, system, election, on_change
+        self._lock = asyncio.Lock()
+        self._reports: dict[str, Report] = {}
+        """The last report of each node. A node's daemon may be down while its other services run."""
+        self._named = Memo[str, needs.Named](lambda text: needs.named(store.node, [text], "", "", ""))
+        self._resolved: dict[str, str] = {}
+        self._announced: object = None
+        self._repeat_at: float | None = None
+        self._unusable: dict[str, str] = {}
+        self._is_failing = False
+        on = [store.on_files("sdn/", "corosync.conf"), store.watch_membership, store.on_published(stored.KEY)]
+        on += [election.changed.watch, *([kernel.changes, netfilter.changes] if system else [])]
+        self._reconciler = Reconciler("networks", self._follow, on=on, pause_s=0.05)
+        self.changed = Signal()
+        self.report = Report()
+        self.plan = Plan()
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Follow the networks while the context is open. They are up when it is entered."""
+        with contextlib.suppress(KvorumError, OSError):  # the reconciler tries again, and logs the error
+            await self.sync()
+        async with running(self._reconciler), self._election.running(lambda: self.report):
+            yield
+
+    async def sync(self) -> None:
+        """Bring the node up to date. ``report`` tells the result."""
+        await asyncio.shield(self._sync())  # a cancelled start must not leave the kernel's state unknown
+
+    def unusable(self) -> dict[str, str]:
+        """See ``Filtering.unusable``."""
+        return self._unusable
+
+    async def admit(self, key: str, bridge: str) -> None:
+        """Wait until a card's network is up. Raises ``GuestError`` if this node can't offer it."""
+        if bridge not in stored.named(self._store):
+            return
+        await self.sync()
+        if refusal := self._unusable.get(bridge):
+            raise GuestError(f"{key}: {refusal}")
+
+    async def survey(self) -> Host:
+        """Returns this node's own network."""
+        return (await self._look())[0] if self._system else Host()
+
+    async def _follow(self) -> float | None:
+        await self.sync()
+        if not self.report.version:
+            return None
+        repeat_s = LOOK_S if self._repeat_at is None else max(0.0, self._repeat_at - clock.now())
+        return min(repeat_s, RETRY_S if self._is_failing else LOOK_S)
+
+    async def _sync(self) -> None:
+        async with self._lock:
+            store, before = self._store, (self.report, self._unusable)
+            networks = stored.applied(store)
+            # A joining node's store is empty until it has the others' copy.
+            if networks.version > 0 or (networks.version == 0 and store.membership.quorate):
+                await self._load(networks)
+            self._unusable = self._find_unusable(networks)
+            data = zlib.compress(msgspec.msgpack.encode(self.report)) if self.report.version else None
+            store.keep_published(stored.KEY, data)
+            if before != (self.report, self._unusable):
+                self.changed.notify()
+                self._on_change()
+            if self.report.version and not before[0].version:
+                self._reconciler.wake()  # it needs a timer now
+
+    async def _load(self, networks: Networks) -> None:
+        store, node, system = self._store, self._store.node, self._system
+        if not networks.vnets and not (system and system[0].is_used):
+            self.report, self.plan = Report(), Plan()
+            return
+        own, present, link_networks = await self._look() if system else (Host(), [], ())
+        here = [vnet for vnet in networks.vnets.values() if vnet.is_on(node) and system]
+        report = Report(
+            networks.version if networks.vnets else 0,
+            tuple(str(address) for _, address in own.addresses() if address.version == 4)[:500],
+            link_networks,
+            own.tunnel,
+            own.outside,
+            own.has_way_out,
+            forwards=file.version if (file := store.read(forwards.FILE)) else 0,
+            faults={each.name: text for each in here if (text := checks.fault(each, node, own))},
+            troubles={each.name: text for each in here if (text := checks.trouble(each, node, own))},
+            overlapping=tuple(each.name for each in here if checks.overlap(each, node, own)),
+        )
+        leases = None
+        with contextlib.suppress(KvorumError):  # it is in the list of problems
+            leases = stored.leases(store)
+        cluster = self._cluster(networks, report, present)
+        self.plan = plan.make(networks, leases or Leases(), stored.forwards(store), cluster, own)
+        failed, failures = await self._set_up(*system, present, leases) if system else ({}, {})
+        faults = {
+            name: f"network '{name}' can't be set up on node {node} ({cause}); "
+            "see 'journalctl -u pvedaemon' there"
+            for name, cause in failed.items()
+        }
+        serving = tuple(each.vnet.name for each in self.plan.gateways if each.vnet.name not in faults)
+        self.report = msgspec.structs.replace(
+            report, faults=report.faults | faults, failures=failures, serving=serving
+        )
+        self._is_failing = bool(failed or failures or report.troubles)
+
+    async def _set_up(
+        self, system: Kernel, servers: Servers, present: list[links.Link], leases: Leases | None
+    ) -> tuple[dict[str, str], dict[str, str]]:
+        """Returns the kernel's reason for each vnet that could not be set up, and ``Report.failures``."""
+        try:
+            failed = await asyncio.to_thread(system.load, self.plan, present)
+        except (KvorumError, OSError) as error:
+            failed = dict.fromkeys(self.plan.bridges, str(error))
+            if not failed:
+                raise
+        for name in failed.keys() - self.report.faults.keys():
+            log.error("network '%s' can't be set up: %s", name, failed[name])
+        await self._announce(system)
+        indexes = {name: index for name in self.plan.bridges if (index := rtnetlink.index_of(name))}
+        return failed, await servers.follow(self.plan, leases, indexes)
+
+    async def _announce(self, system: Kernel) -> None:
+        """Announces the gateways whenever another node's bridge may have learned a wrong place."""
+        serving = {node: report.serving for node, report in stored.reports(self._store).items()}
+        gateways = [(each.vnet.name, each.peers) for each in self.plan.gateways]
+        state = (gateways, self.plan.moving, self._store.membership.version, serving, self._election.heard)
+        if state != self._announced:
+            self._announced, self._repeat_at = state, clock.now() + REPEAT_S
+            self._reconciler.wake()
+        elif self._repeat_at is not None and clock.now() >= self._repeat_at:
+            self._repeat_at = None
+        else:
+            return
+        await asyncio.to_thread(system.announce, self.plan)
+
+    def _cluster(self, networks: Networks, report: Report, present: list[links.Link]) -> plan.Cluster:
+        store, members = self._store, {each.name: each.address for each in self._store.membership.members}
+        known = self._reports | stored.reports(store) | self._election.reports | {store.node: report}
+        self._reports = {node: each for node, each in known.items() if node in members or node == store.node}
+        macs = {link.name: link.mac for link in present}
+        serving = [each.name for each in networks.private if macs.get(each.name) == each.gateway_mac]
+        held = [IPv4Address(address) for link in present for address in link.moving]
+        named = self._named.of(Edit(store).text("corosync.conf"))
+        return plan.Cluster(
+            store.node,
+            self._reports,
+            plan.tunnels(members if store.membership.cluster else {}, self._reports),
+            stored.nodes(self._reports, named.peers),
+            self._election.gateways(networks, serving),
+            self._election.contested(networks, held),
+        )
+
+    async def _look(self) -> tuple[Host, list[links.Link], tuple[str, ...]]:
+        """Returns the node's own network, all its interfaces, and the networks of its Corosync links."""
+        names = self._named.of(Edit(self._store).text("corosync.conf")).own
+        addresses = [await self._address(name) for name in names]
+
+        def read() -> tuple[Host, list[links.Link]]:
+            present = links.read()
+            return host.read(present, next(iter(addresses), "")), present
+
+        found, present = await asyncio.to_thread(read)
+        own = (each for _, each in found.addresses() if each.version == 4 and str(each.ip) in addresses)
+        return found, present, tuple(str(each.network) for each in own)
+
+    async def _address(self, name: str) -> str:
+        """Returns the address of a link in corosync.conf, or "". Corosync, too, resolves a name only once."""
+        with contextlib.suppress(ValueError):
+            return str(ipaddress.ip_address(name))
+        if name not in self._resolved:
+            with contextlib.suppress(OSError, ValueError):
+                async with asyncio.timeout(1):
+                    answers = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_DGRAM)
+                self._resolved[name] = str(min(answers, key=lambda each: each[0] != socket.AF_INET6)[4][0])
+        return self._resolved.get(name, "")
+
+    def _find_unusable(self, networks: Networks) -> dict[str, str]:
+        node, found = self._store.node, {}
+        for name in stored.named(self._store):
+            if (vnet := networks.vnets.get(name)) is None:
+                found[name] = f"network '{name}' is not applied yet; run 'pvesh set /cluster/sdn'"
+            elif vnet.refusal:
+                found[name] = f"network '{name}' has no effect, because {vnet.refusal}"
+            elif not vnet.is_on(node):
+                found[name] = f"node {node} lacks network '{name}'; add the node to the zone '{vnet.zone}'"
+        # The administrator may have made a bridge by hand in place of such a network.
+        return {
+            name: text for name, text in found.items() if not rtnetlink.index_of(name)
+        } | self.report.faults

@@ -1,0 +1,165 @@
+"""Computes what one node's kernel should have for the guests' networks. No I/O."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address, IPv4Interface
+
+from kvorum.network.vnets import isolation
+from kvorum.network.vnets.forwards import Forward
+from kvorum.network.vnets.ipam import Leases
+from kvorum.network.vnets.model import Networks, Vnet, derived_mac
+from kvorum.network.vnets.stored import Report
+from kvorum.network.vnets.values import Address
+from kvorum.sdn import checks
+from kvorum.sdn.host import Host, is_ipv4
+
+
+@dataclass(frozen=True, slots=True)
+class Bridge:
+    """One vnet on this node."""
+
+    vnet: Vnet
+    mac: str
+    mtu: int
+    is_gateway: bool = False
+    local: Address | None = None
+    """This node's end of the VXLAN."""
+    peers: tuple[Address, ...] = ()
+    """The other ends. Without any, the node has no VXLAN device, and no open port."""
+    steps: Sequence[isolation.Step] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Translation:
+    """Where this node sends the connections of a forward."""
+
+    forward: Forward
+    address: IPv4Address
+    port: int
+    hides_client: bool = False
+    """Whether the answers come back only if the connection seems to come from this node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """All that one node does for the networks."""
+
+    bridges: Mapping[str, Bridge] = field(default_factory=dict)
+    kept: frozenset[str] = frozenset()
+    """The vnets with a fault. Their devices stay as they are, for the guests that run."""
+    translations: tuple[Translation, ...] = ()
+    nodes: isolation.Nodes = field(default_factory=isolation.Nodes)
+    moving: Mapping[IPv4Address, str] = field(default_factory=dict)
+    """The addresses that move with this node's gateways, and their interfaces."""
+
+    @property
+    def gateways(self) -> list[Bridge]:
+        return [bridge for bridge in self.bridges.values() if bridge.is_gateway]
+
+    @property
+    def routes(self) -> bool:
+        """Whether the node must forward packets."""
+        return bool(self.translations) or any(
+            each.vnet.has_way_out and each.vnet.served for each in self.gateways
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """What a plan needs to know about all nodes."""
+
+    node: str
+    reports: Mapping[str, Report]
+    """The last report of each node, including this one and those that are offline."""
+    tunnels: Mapping[str, Address]
+    """Each node's address on Corosync's first link."""
+    nodes: isolation.Nodes
+    gateways: Mapping[str, str]
+    """The node that is each private network's gateway now."""
+    contested: Collection[IPv4Address] = ()
+    """The moving addresses that another machine may have."""
+
+
+def make(
+    networks: Networks, leases: Leases, forwards: Sequence[Forward], cluster: Cluster, host: Host
+) -> Plan:
+    """Returns the plan of ``cluster.node``."""
+    node, bridges, moving = cluster.node, {}, {}
+    report = cluster.reports[node]
+    for name, vnet in networks.vnets.items():
+        if vnet.is_on(node) and not checks.fault(vnet, node, host):
+            is_chosen = cluster.gateways.get(name) == node and name not in report.overlapping
+            bridges[name] = bridge = _bridge(
+                vnet, vnet.type == "simple" or is_chosen, networks, cluster, host
+            )
+            is_free = vnet.address not in (*cluster.contested, *cluster.nodes.addresses)
+            if (
+                bridge.is_gateway
+                and (address := vnet.address)
+                and is_free
+                and (link := host.neighbour_of(address))
+            ):
+                moving[address] = link.name
+    kept = frozenset(
+        name for name, vnet in networks.vnets.items() if vnet.is_on(node) and vnet.type == "vlan"
+    )
+    found = (_translation(each, networks, leases, bridges, cluster, host) for each in forwards)
+    return Plan(bridges, kept - bridges.keys(), tuple(filter(None, found)), cluster.nodes, moving)
+
+
+def _bridge(vnet: Vnet, is_gateway: bool, networks: Networks, cluster: Cluster, host: Host) -> Bridge:
+    is_gateway = is_gateway and bool(vnet.routed)
+    mac = vnet.gateway_mac if is_gateway else derived_mac(f"{cluster.node} {vnet.name}")
+    parent, local = host.interface(vnet.parent), checks.tunnel_end(vnet, host)
+    ends = vnet.peers or [
+        end for node, end in cluster.tunnels.items() if node != cluster.node and vnet.is_on(node)
+    ]
+    peers = [end for end in ends if vnet.type == "vxlan" and not host.owner_of(end)]
+    version = (local or next(iter(peers), IPv4Address(0))).version
+    return Bridge(
+        vnet,
+        mac,
+        vnet.mtu or (parent.mtu if parent else 1500),
+        is_gateway,
+        local,
+        tuple(sorted({end for end in peers if end.version == version}, key=int)),
+        isolation.steps(vnet, networks, cluster.nodes) if is_gateway and vnet.is_private else (),
+    )
+
+
+def _translation(
+    forward: Forward,
+    networks: Networks,
+    leases: Leases,
+    bridges: Mapping[str, Bridge],
+    cluster: Cluster,
+    host: Host,
+) -> Translation | None:
+    """The gateway sends a connection to the guest. Every other node passes it on to the gateway's node."""
+    if forward.refusal(networks) or not (target := forward.target(networks, leases)):
+        return None
+    vnet, lease = target
+    if vnet.name in bridges and bridges[vnet.name].is_gateway:
+        return Translation(forward, IPv4Address(lease.address), forward.to_port, not vnet.has_way_out)
+    gateway = cluster.gateways.get(vnet.name, "")
+    if gateway == cluster.node or (report := cluster.reports.get(gateway)) is None:
+        return None
+    near = (each for each in (IPv4Interface(text).ip for text in report.addresses) if host.neighbour_of(each))
+    others = (each for each in near if not host.owner_of(each))  # each node with Docker has 172.17.0.1
+    address = IPv4Address(report.tunnel) if is_ipv4(report.tunnel) else next(others, None)
+    return Translation(forward, address, forward.port, hides_client=True) if address else None
+
+
+def tunnels(addresses: Mapping[str, str], reports: Mapping[str, Report]) -> dict[str, Address]:
+    """Returns ``Cluster.tunnels``. Where corosync.conf has a host name, the node's own report counts."""
+    found = {}
+    for node, text in addresses.items():
+        for candidate in (reports[node].tunnel if node in reports else "", text):
+            try:
+                found[node] = ipaddress.ip_address(candidate)
+            except ValueError:
+                continue
+    return found
