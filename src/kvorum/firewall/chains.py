@@ -68,6 +68,23 @@ _NO_ADDRESS = Among((Span(4, 0, 0), Span(6, 0, 0)))
 
 
 @dataclass(frozen=True, slots=True)
+class Tunnel:
+    """The UDP port of some VXLANs, and their other ends."""
+
+    port: int
+    peers: tuple[Span, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Gateway:
+    """A vnet whose guests need this node."""
+
+    iface: str
+    addresses: tuple[Span, ...]
+    has_dnsmasq: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Needs:
     """The traffic that a node needs, whatever the rules say. Spans are sorted and don't overlap."""
 
@@ -90,6 +107,8 @@ class Needs:
     """Whether a join token is valid."""
     is_challenged: bool = False
     """Whether an ACME server is about to ask port 80."""
+    tunnels: tuple[Tunnel, ...] = ()
+    gateways: tuple[Gateway, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +119,7 @@ class Card:
     key: str
     mac: str
     addresses: tuple[Span, ...] = ()
-    """A container's static addresses."""
+    """A container's static addresses, and those that the card has in its vnet."""
 
 
 def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> dict[Direction, Chain]:
@@ -206,11 +225,28 @@ def _needed(direction: Direction, options: HostOptions, needs: Needs) -> Iterato
         for protocol in (UDP, TCP):
             yield _accept(Why.SERVER, dest=Among(needs.name_servers), service=ports(protocol, 53))
         yield from (_accept(Why.SERVER, service=service) for service in needs.services)
+    yield from _for_vnets(direction, needs)
     yield from (_accept(Why.DHCP, service=service) for service in _DHCP[direction])
     if options.ndp:
         yield from (_accept(Why.NDP, service=service) for service in _NDP[direction])
     elif any(span.version == 6 for span in (*needs.peers, *needs.servers)):
         yield from (_accept(Why.CLUSTER, service=service) for service in _NEIGHBOURS)
+
+
+def _for_vnets(direction: Direction, needs: Needs) -> Iterator[Step]:
+    for tunnel in needs.tunnels:
+        ends = {"source" if direction is IN else "dest": Among(tunnel.peers, f"tunnel {tunnel.port}")}
+        yield _accept(Why.NETWORK, service=ports(UDP, tunnel.port), **ends)
+    for gateway in needs.gateways:
+        if gateway.has_dnsmasq:  # a server gets what a client sends
+            yield _accept(Why.NETWORK, iface=gateway.iface, service=_DHCP[OUT if direction is IN else IN][0])
+        services = (*_PING, *(ports(protocol, 53) for protocol in (UDP, TCP) if gateway.has_dnsmasq))
+        for service in services if direction is IN else ():
+            yield _accept(Why.NETWORK, iface=gateway.iface, dest=Among(gateway.addresses), service=service)
+    if direction is IN and any(each.has_dnsmasq for each in needs.gateways):
+        for protocol in (UDP, TCP):
+            answers, servers = Service(protocol, source_ports=((53, 53),)), Among(needs.name_servers)
+            yield _accept(Why.ESTABLISHED, source=servers, service=answers, trait=Trait.ESTABLISHED)
 
 
 def _node_guards(direction: Direction, cluster: ClusterFirewall, options: HostOptions) -> Iterator[Step]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from ipaddress import ip_address
 
 from kvorum.firewall.chains import card_chains
@@ -27,17 +27,24 @@ _EXCHANGES = {
 
 
 def blocked_cards(
-    cluster: ClusterFirewall, guest: GuestFirewall, config: GuestConfig, *, or_unknown: bool = False
+    cluster: ClusterFirewall,
+    guest: GuestFirewall,
+    config: GuestConfig,
+    served: Container[str] = (),
+    *,
+    or_unknown: bool = False,
 ) -> Iterator[str]:
     """Yields the cards that use DHCP, and whose rules certainly stop it.
 
     With ``or_unknown``, a card also counts if only the guest itself knows where its address comes from.
+    It always counts in one of the ``served`` vnets, which give addresses by DHCP.
     """
     if not guest.options.enable or guest.options.dhcp or config.template:
         return
     with contextlib.suppress(ValueError):  # an unreadable card and too many rules are reported elsewhere
         for port in ports_of(config):
-            if port.has_firewall and (versions := _versions(config, port.key, or_unknown)):
+            is_likely = or_unknown or port.nic.bridge in served
+            if port.has_firewall and (versions := _versions(config, port.key, is_likely)):
                 chains = card_chains(cluster, HostFirewall(), guest, card_of(port))
                 answers = (chains[way].explain(each) for v in versions for way, each in _EXCHANGES[v].items())
                 if any(each.step.action is not Action.ACCEPT and not each.depends_on for each in answers):

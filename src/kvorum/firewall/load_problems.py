@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.firewall import dhcp
+from kvorum.firewall import dhcp, vnets
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import OWN_FILE, Files
 from kvorum.firewall.loader import Loader, State
@@ -66,12 +66,12 @@ async def find_blocked_dhcp(loader: Loader, registry: Registry) -> list[Problem]
     if (files := loader.files) is None or loader.state is State.STOPPED:
         return []
     vmids = files.filtered_guests.intersection(registry.vmids())
-    problems, node = [], registry.store.node
+    problems, node, served = [], registry.store.node, vnets.with_dhcp(loader.vnets.networks)
     for vmid in sorted(vmid for vmid in vmids if not files.guests[vmid].options.dhcp):
         if not registry.exists(vmid):
             continue
         config = registry.config(vmid)
-        blocked = dhcp.blocked_cards(files.cluster, files.guests[vmid], config)
+        blocked = dhcp.blocked_cards(files.cluster, files.guests[vmid], config, served)
         if cards := await in_worker(partial(", ".join, blocked)):
             message = f"Guest {vmid} gets no address on {cards}, because its firewall blocks DHCP."
             remedy = f"Run 'pvesh set /nodes/{node}/{config.type.api}/{vmid}/firewall/options --dhcp 1'."

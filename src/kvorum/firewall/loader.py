@@ -27,7 +27,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, running
-from kvorum.firewall import connections, needs, netfilter, nft, stored, trial
+from kvorum.firewall import connections, needs, netfilter, nft, stored, trial, vnets
 from kvorum.firewall.chains import Needs
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.large_files import in_worker
@@ -102,7 +102,7 @@ class Loader:
         self._chooser, self._compiler = Chooser(), Compiler()
         self._tables = Tables(kernel or Kernel(paths))
         self._lock = asyncio.Lock()
-        files = store.on_files("firewall", HOST_FILE.format(node=store.node), *needs.FILES)
+        files = store.on_files("firewall", HOST_FILE.format(node=store.node), *needs.FILES, *vnets.FILES)
         on = [files, store.on_published(KEY), store.watch_membership]
         self._reconciler = Reconciler("firewall", self._follow, on=on)
         self._ports: dict[str, tuple[Port, float]] = {}
@@ -229,6 +229,11 @@ class Loader:
         """Returns what must always pass on this node, also while the firewall is off."""
         return await self._surveyor.survey(self._announced())
 
+    @property
+    def vnets(self) -> vnets.Known:
+        """The guests' networks as the rules know them."""
+        return self._surveyor.vnets
+
     def local_network(self, found: needs.Surroundings) -> Span | None:
         """Returns the value of the alias ``local_network``. This may parse cluster.fw."""
         cluster = self.files.cluster if self.files else parse_cluster(Edit(self._store).text(CLUSTER_FILE))
@@ -334,7 +339,7 @@ class Loader:
         self._addresses = found.addresses
         oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
         self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
-        ports = [port for port, _ in self._ports.values()]
+        ports = [self.vnets.with_leases(port) for port, _ in self._ports.values()]
         inputs = (texts, self.needs, found.local_network, ports, is_on_trial)
         if inputs == self._inputs and turn not in self.plan.waiting:
             return

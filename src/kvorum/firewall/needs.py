@@ -22,6 +22,7 @@ from kvorum.core.own_interfaces import own_interfaces
 from kvorum.core.resolver import Resolver
 from kvorum.core.small_files import text_in
 from kvorum.corosync import Configuration, DocumentError
+from kvorum.firewall import vnets
 from kvorum.firewall.chains import Needs, ports
 from kvorum.firewall.model import TCP, UDP, Service, Span
 from kvorum.firewall.steps import single
@@ -182,6 +183,8 @@ class Surveyor:
         )
         self._resolved_at: dict[str, float] = {}
         self._lookups: set[asyncio.Task[None]] = set()
+        self.vnets = vnets.NOTHING
+        """The guests' networks at the last survey."""
         self.node_addresses: dict[str, tuple[str, ...]] = {}
         self.host_addresses: dict[str, tuple[str, ...]] = {}
 
@@ -218,16 +221,22 @@ class Surveyor:
         addresses = [_OWN_NAME, *(interface.ip for interface in host.interfaces)]
         if any(address in span for address in addresses for span in servers):
             served += [Service(TCP), Service(UDP)]  # NFS chooses some of its ports freely
+        self.vnets = self.vnets.updated(store)
+        peers = merged([*self._spans(found.peers), *self._further_peers(published)])
+        gateways = vnets.gateways(self.vnets.networks, store.node)
+        asks_names = names or any(each.has_dnsmasq for each in gateways)
         needs = Needs(
-            peers=merged([*self._spans(found.peers), *self._further_peers(published)]),
+            peers=peers,
             cluster_ports=tuple(sorted([(first, last), *other_ports])),
             transfer_ports=host.port_range,
             networks=merged(networks),
             servers=servers,
-            name_servers=merged(self._spans(host.name_servers) if names else ()),
+            name_servers=merged(self._spans(host.name_servers) if asks_names else ()),
             services=tuple(dict.fromkeys(found.services)),
             served=tuple(served),
             is_joining=any(not token.used and token.expires > time.time() for token in tokens),
+            tunnels=vnets.tunnels(self.vnets.networks, store.node, peers),
+            gateways=gateways,
         )
         return Surroundings(needs, next(iter(networks), None), tuple(str(i.ip) for i in host.interfaces))
 

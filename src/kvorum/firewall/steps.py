@@ -35,6 +35,8 @@ class Why(enum.StrEnum):
     JOINING = "joining"
     SERVER = "server"
     """A storage, a fence device, the QDevice, a login server, or a name server that finds them."""
+    NETWORK = "network"
+    """VXLAN between a vnet's peers, and DHCP, DNS and ping on its gateway."""
     ACME = "acme"
     LOOPBACK = "loopback"
     CONTROL = "control"

@@ -2370,7 +2370,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2386,7 +2386,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2404,7 +2404,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2538,7 +2538,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2554,7 +2554,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2572,7 +2572,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2618,7 +2618,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2634,7 +2634,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2652,7 +2652,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;

@@ -253,6 +253,7 @@ export const deFirewall: FirewallText = {
     joining: "ein Knoten muss beitreten können",
     server:
       "ein Knoten erreicht immer seine Storages, Nameserver, Anmeldeserver, Fence-Geräte und das QDevice",
+    network: "ein Gastnetz bekommt immer VXLAN sowie DHCP, DNS und Ping an seinem Gateway",
     acme: "ein Zertifikat wird gerade bestellt",
     loopback: "Verkehr innerhalb des Knotens",
     control: "das Netz braucht solche Pakete",

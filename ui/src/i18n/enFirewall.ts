@@ -235,6 +235,7 @@ export const enFirewall = {
     cluster: "the nodes always reach each other",
     joining: "a node must be able to join",
     server: "a node always reaches its storages, name servers, login servers, fence devices and QDevice",
+    network: "a guests' network always gets VXLAN, and DHCP, DNS and ping on its gateway",
     acme: "a certificate is being ordered",
     loopback: "traffic within the node",
     control: "the network needs such packets",

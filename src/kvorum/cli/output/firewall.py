@@ -19,6 +19,7 @@ _REASONS = {
     "cluster": "the cluster's own traffic always passes",
     "joining": "a node must be able to join",
     "server": "storages, fence devices, login servers and the QDevice are always reachable",
+    "network": "a guests' network always gets VXLAN, and DHCP, DNS and ping on its gateway",
     "acme": "port 80 is open while a certificate is being ordered",
     "loopback": "a node always reaches itself",
     "control": "IGMP and ICMP's errors always pass",

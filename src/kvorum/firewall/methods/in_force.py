@@ -48,7 +48,7 @@ MAX_ROWS = 5000
 Reason = Literal[
     "rule", "broken-rule", "policy", "management", "blacklist", "macfilter", "ipfilter", "dhcp", "ndp",
     "radv", "cluster", "joining", "server", "acme", "loopback", "control", "established", "malformed",
-    "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules",
+    "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules", "network",
 ]  # fmt: skip
 Way = Literal["in", "out", "forward"]
 NodeState = Literal["off", "running", "stopped", "failed", "unavailable"]

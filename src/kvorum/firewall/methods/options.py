@@ -10,7 +10,7 @@ from pydantic import Field
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.features import FILTER_NODES
 from kvorum.core.plain_text import stripped
-from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored
+from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored, vnets
 from kvorum.firewall.changes import refuse_enabling_errors
 from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker
@@ -19,6 +19,7 @@ from kvorum.firewall.model import GuestFirewall, LogLevel
 from kvorum.guests.configs import parse_config
 from kvorum.interface import Boolean, Fields, NoParameters, TextList, Vmid
 from kvorum.interface.result_schema import TROUBLE
+from kvorum.network.vnets.stored import applied
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
 from kvorum.store.node_versions import check_peers, need_feature
@@ -203,9 +204,10 @@ async def set_guest_options(call: Call, p: GuestChanges) -> None:
         if config is None or not isinstance(guest, GuestFirewall):
             return ""
         parsed = parse_config(int(call.target.owner), config.text, config.path, config.version)
+        served = vnets.with_dhcp(applied(call.ctx.store))
         is_undecided = bool(p.enable) and "dhcp" not in options.read(call.document)[0]
         return ", ".join(
-            dhcp.blocked_cards(stored.cluster(call.read), guest, parsed, or_unknown=is_undecided)
+            dhcp.blocked_cards(stored.cluster(call.read), guest, parsed, served, or_unknown=is_undecided)
         )
 
     if cards := await in_worker(blocked):
