@@ -7,6 +7,7 @@ number of walks: 120 by default, 2,000 in ``make soak``.
 from __future__ import annotations
 
 import os
+import random
 import subprocess
 import sys
 from pathlib import Path
@@ -37,8 +38,10 @@ from ha_shapes import (
     WATCHDOGS_AND_DEVICE,
 )
 
+from kvorum.ha.agent import Leaving, Policy
 from kvorum.ha.simulate.faults import walk
-from kvorum.ha.simulate.walk import Shape
+from kvorum.ha.simulate.host import Exit
+from kvorum.ha.simulate.walk import Shape, World
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "2000" if SOAK else "120"))
 SECONDS = 600 if SOAK else 160
@@ -87,6 +90,24 @@ def test_a_node_that_is_cut_off_keeps_its_waiver_although_its_own_manager_freeze
     seed: int, shape: Shape
 ) -> None:
     assert walk(seed, 60, shape).counts["waiver"]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_node_does_not_arm_on_the_vote_of_a_node_whose_last_heartbeat_it_has_missed(seed: int) -> None:
+    world = World(random.Random(seed), CALM_DEVICE)
+    leaving, late = world.hosts.values()
+    world.run(20)
+    late.begin_exit(Exit(Leaving.RESTART, 0.0, 1000.0), Policy.CONDITIONAL)
+    world.run(30)
+    leaving.begin_exit(Exit(Leaving.POWER_OFF, 0.0, 1000.0), Policy.CONDITIONAL)
+    while leaving.liveness is not None:
+        world.run(0.5)
+    late.start_daemons()
+    while leaving.power:
+        assert not late.armed
+        world.run(0.5)
+    world.run(30)
+    assert late.armed
 
 
 @pytest.mark.parametrize("shape", [CALM, CALM_PAIR, CALM_DEVICE, CALM_FIVE])

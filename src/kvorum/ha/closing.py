@@ -21,11 +21,6 @@ BUSY, DONE, NOTHING = b"busy", b"done", b""
 TTL_S, REFRESH_S = 30.0, 2.0
 
 
-def record_path(node: str) -> str:
-    """Returns the path of a node's shutdown record."""
-    return f"nodes/{node}/shutdown.json"
-
-
 def cluster_closers(store: Store) -> list[str]:
     """Returns the nodes whose task is shutting the whole cluster down."""
     return sorted(node for node, value in store.published(CLUSTER_KEY).items() if value)

@@ -11,9 +11,9 @@ from kvorum.core.entry_checks import Named
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, records, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager import status_file
 from kvorum.ha.manager.orders import MaintenanceOrder, OffOrder, RecoveredOrder, ResourceOrder, parse_order
 from kvorum.ha.model import Move, sid_of
@@ -165,6 +165,6 @@ FILES = (
     ClusterFile(records.path("{node}")),
     ClusterFile(late_resets.path("{node}")),
     ClusterFile(waivers.path("{node}")),
-    ClusterFile(closing.record_path("{node}")),
+    ClusterFile(shutdown_record_path("{node}")),
     ClusterFile(failures.FILE, remove_guest=failures.without_guest),
 )

@@ -16,6 +16,7 @@ from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import lrm, node_shutdown, waivers
 from kvorum.ha.fencing import departure
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.status import reports
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.services import ServiceControl
@@ -135,7 +136,7 @@ async def test_a_guest_fails_over_only_to_a_replica_that_has_everything(three_no
     await three_nodes["n1"].boot()
     await until(lambda: three_nodes.runs_on(101) == "n1")
     assert three_nodes.read(101) == 7
-    await until(lambda: three_nodes.store.read(closing.record_path("n1")) is None)
+    await until(lambda: three_nodes.store.read(shutdown_record_path("n1")) is None)
 
     await power_off(three_nodes, "n1")
     await until(lambda: waits_for(three_nodes, 101) == ["intact"])
@@ -211,7 +212,7 @@ async def test_ha_goes_on_after_the_clusters_shutdown_was_cancelled(three_nodes:
     await three_nodes.call("DELETE", f"/nodes/n1/tasks/{upid}")
     assert "Node 'n3' is offline" in (await three_nodes.wait(upid)).log
     await until(lambda: three_nodes.runs_on(100) == "n1" and is_armed(three_nodes["n1"]))
-    await until(lambda: not any(three_nodes.store.read(closing.record_path(name)) for name in NAMES))
+    await until(lambda: not any(three_nodes.store.read(shutdown_record_path(name)) for name in NAMES))
     await three_nodes["n2"].kill()
     with pytest.raises(NoQuorum, match="shutdown -h now"):
         await three_nodes.call("POST", SHUTDOWN)

@@ -37,6 +37,22 @@ def test_a_node_that_shuts_down_counts_as_leaving_until_its_vote_is_gone(going: 
     assert not departures.leavers(200)
 
 
+def test_a_member_with_a_shutdown_record_counts_as_leaving_until_it_is_heard() -> None:
+    departures = Departures("n1", ["n2", "n3"], RUN, Timing(), 0)
+    departures.apply_shutdowns(["n1", "n2"], 1)
+    assert list(departures.leavers(1)) == ["n2"]
+    departures.receive_beat(Beat("n2", RUN, 1, {}, {}), 2)
+    departures.apply_shutdowns(["n2"], 2)
+    assert not departures.leavers(2)
+
+
+def test_a_forgotten_shutdown_record_does_not_keep_the_watchdog_disarmed() -> None:
+    departures = Departures("n1", ["n2"], RUN, Timing(), 0)
+    for now in range(100):
+        departures.apply_shutdowns(["n2"], now)
+    assert not departures.leavers(100)
+
+
 def test_a_heartbeat_with_more_or_fewer_fields_is_understood() -> None:
     beat = Beat("n1", RUN, 1, {}, {}, going=Going.DAEMON, spares={"n2": RUN})
     fields = msgspec.msgpack.decode(wire.encode(beat))

@@ -11,7 +11,7 @@ from memory_store import MemoryStore
 from kvorum.core.error_codes import CodedText
 from kvorum.core.reconciler import running
 from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
-from kvorum.ha import closing
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager.sentences import cause, sentence
 from kvorum.ha.model import Event
 from kvorum.ha.status import failures
@@ -89,7 +89,7 @@ async def test_a_lost_node_is_recorded_with_its_running_guests_and_an_orderly_sh
     records = [GuestRecord(vmid=vmid, name="", status=state) for vmid, state in states.items()]
     await store.publish(KEY, encode_records(records, compressed=False))
     store._node = "n1"
-    await store.write(closing.record_path("n3"), "{}")
+    await store.write(shutdown_record_path("n3"), "{}")
     async with recording(store) as history:
         store.set_membership(members("n1 n4 n5", nodes))
         await recorded(store, 1)

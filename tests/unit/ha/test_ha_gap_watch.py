@@ -17,6 +17,7 @@ from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.registry import config_path
 from kvorum.ha import closing
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.model import Mode
 from kvorum.ha.outlook.gap_watch import GapWatch
 from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
@@ -116,7 +117,7 @@ async def test_no_guest_is_promised_to_a_node_that_shuts_down() -> None:
     cluster.values[LRM]["n2"] = encode(LrmReport("idle", Mode.SHUTDOWN, 1))
     assert prospects.outlooks()[0].moves == {"vm:100": "n3"}
     cluster.values[closing.CLUSTER_KEY] = {"n3": closing.BUSY}
-    await cluster.write(closing.record_path("n1"), "{}")
+    await cluster.write(shutdown_record_path("n1"), "{}")
     assert not prospects.outlooks()[0].moves and not Gaps(cluster, prospects).find()
 
 

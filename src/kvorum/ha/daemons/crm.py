@@ -34,6 +34,7 @@ from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, client
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing.ballots import Ballots
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.fencing.fencer import Judge
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.crm import Owner, StoredState, Transaction, observe_node, write
@@ -363,7 +364,7 @@ class Crm:
         for node in {
             str(event.facts["node"]) for event in decisions.events if event.kind == "fence_confirmed"
         }:
-            paths = (waivers.path(node), closing.record_path(node))  # the guests no longer wait for the node
+            paths = (waivers.path(node), shutdown_record_path(node))  # the guests no longer wait for the node
             operations += [Delete(path) for path in paths if store.read(path) is not None]
             expected.update(paths)
         if orders is not None and orders.data:

@@ -20,6 +20,7 @@ from kvorum.ha.agent import Policy
 from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, sid_in, type_of, vmid_of
@@ -121,7 +122,7 @@ class GuestFacts:
 
         A node that is the last to shut down has no quorum to write the record, but has written a waiver.
         """
-        paths = closing.record_path(node), waivers.path(node)
+        paths = shutdown_record_path(node), waivers.path(node)
         return node in self._store.membership.nodes and any(map(self._store.read, paths))
 
     def can_arm(self, node: str, report: LrmReport) -> bool:

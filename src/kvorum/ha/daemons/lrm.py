@@ -273,7 +273,11 @@ class Lrm:
         )
         timing = self._detour.lengthened(timing, self._late_reset.extension_s, self._clock())
         liveness.departures.going = self._going
-        liveness.departures.apply_members(self._store.membership.online, self._clock())
+        members = self._store.membership.online
+        liveness.departures.apply_members(members, self._clock())
+        if liveness.ballots.newest.device_votes:
+            going_off = [node for node in members if self._store.read(departure.shutdown_record_path(node))]
+            liveness.departures.apply_shutdowns(going_off, self._clock())
         beat = liveness.beat(
             self._clock(), idle=not self._runs_guests, timing=timing, armed=bool(self._guard.armed)
         )

@@ -26,6 +26,7 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.closing import Closing
 from kvorum.ha.daemons.cluster import read_cluster
 from kvorum.ha.daemons.leaving import detect_exit_reason
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.model import State
 from kvorum.ha.settings.changes import read_file, read_status
 from kvorum.ha.settings.config import RESOURCES
@@ -78,7 +79,7 @@ class NodeShutdown:
         with contextlib.suppress(KvorumError):
             await self._publish()
         await asyncio.gather(self._update_record(), self._cancel_long_tasks())
-        record = self._store.read(closing.record_path(self._store.node))
+        record = self._store.read(shutdown_record_path(self._store.node))
         return closing.REFRESH_S if self._closing.is_under_way or self._published or record else None
 
     @contextlib.asynccontextmanager
@@ -202,7 +203,7 @@ class NodeShutdown:
 
     async def _update_record(self) -> None:
         """Write or delete the shutdown record. ``_step`` tries again after a failure."""
-        store, path = self._store, closing.record_path(self._store.node)
+        store, path = self._store, shutdown_record_path(self._store.node)
         exists = store.read(path) is not None
         if not store.membership.quorate or exists == self._closing.is_under_way:
             return

@@ -29,6 +29,12 @@ FREEZE_WAIT_S = 10.0
 """How long a leaving node waits for the HA manager to freeze its guests, before it writes a waiver."""
 LINGER_S = 60.0
 """How long a leaving node keeps sending heartbeats for nodes that have not disarmed their watchdogs."""
+_UNHEARD = Incarnation(0, 0)
+
+
+def shutdown_record_path(node: str) -> str:
+    """Returns the path of a node's shutdown record."""
+    return f"nodes/{node}/shutdown.json"
 
 
 class Departures:
@@ -43,7 +49,7 @@ class Departures:
         """The latest end of a lease that this node's heartbeats so far can give."""
         self._node, self._incarnation, self._timing = node, incarnation, timing
         # A node that has not been heard yet may already rely on this run's echoes.
-        self._latest = {other: (now, Beat(other, Incarnation(0, 0), 0, {}, {})) for other in others}
+        self._latest = {other: (now, Beat(other, _UNHEARD, 0, {}, {})) for other in others}
         self._counts_until: dict[str, float] = {}
         """For each leaving node, the time until which this node's lease may rest on that node."""
         self._voters = set[str]()
@@ -71,6 +77,19 @@ class Departures:
         for node in self._voters:
             self._counts_until[node] = self._lease_end(now)
         self._voters.intersection_update(members)
+
+    def apply_shutdowns(self, members: Collection[str], now: float) -> None:
+        """Note the Corosync members that have a shutdown record. Call this before each heartbeat.
+
+        A member's last heartbeat may be older than this run of the daemon, while its vote still renews the
+        lease (see ``apply_members``). Without a quorum device, such a member does not matter.
+
+        The record counts for ``LINGER_S`` at most, because it may be left from the member's previous boot.
+        """
+        for node in self._latest.keys() & members:
+            since, beat = self._latest[node]
+            if beat.incarnation == _UNHEARD and now - since < LINGER_S:
+                self._counts_until[node] = self._lease_end(now)
 
     def _lease_end(self, now: float) -> float:
         return max(now + self._timing.lease, self.longest_lease) + self._timing.interval

@@ -102,6 +102,8 @@ class Host:
     exit: Exit | None = None
     is_stopped: bool = False
     """Whether the HA daemons have ended in an orderly way, while the node is still on."""
+    has_shutdown_record: bool = False
+    """Whether the store says that the node shuts down. The record outlasts a boot."""
     _waived: bool = False
     """Whether the store has acknowledged this node's waiver to the running LRM."""
     _waiving: bool = False
@@ -257,7 +259,7 @@ class Host:
         armed = self.timeout if self.armed else None
         timing = announced_timing(self.world.timing, fast=self.fast, armed=armed, stored_s=self.stored_s)
         view, idle = self.world.store.views[self.name], not self.guests_with_process()
-        liveness.departures.apply_members(view.members if view is not None else (), self.clock())
+        self._note_shutdowns(liveness, view.members if view is not None else frozenset())
         timing = self.detour.lengthened(timing, self.extension_s, self.clock())
         beat = liveness.beat(self.clock(), idle=idle, timing=timing, armed=self.armed)
         beat = beat._replace(misses_datagrams=self.detour.misses_datagrams(self.clock()))
@@ -277,6 +279,15 @@ class Host:
             self._send(change, lambda committed: self._on_answer(liveness, question, committed))
             if self.power:
                 self._act(liveness, agent)
+
+    def _note_shutdowns(self, liveness: Liveness, members: frozenset[str]) -> None:
+        """Keep this node's shutdown record true, and tell the LRM about the members and their records."""
+        if self.sees_cluster():
+            self.has_shutdown_record = self.exit is not None and self.exit.reason is not Leaving.RESTART
+        liveness.departures.apply_members(members, self.clock())
+        if liveness.ballots.newest.device_votes:
+            going_off = [name for name in members if self.world.hosts[name].has_shutdown_record]
+            liveness.departures.apply_shutdowns(going_off, self.clock())
 
     def _on_answer(self, liveness: Liveness, question: Question, committed: bool) -> None:
         self._asking = False

@@ -8,7 +8,7 @@ from functools import partial
 
 from kvorum.core.memo import Memo
 from kvorum.guests.status.labels import configured_labels
-from kvorum.ha import closing
+from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager.status_file import FILE, parse_status
 from kvorum.ha.model import MOVING, ManagerStatus, NodeState, State, Status, label_of, vmid_of
 from kvorum.notifications import Event, outages
@@ -40,7 +40,7 @@ def register(conditions: Conditions, store: Store) -> None:
         return fencing | (earlier & outages.absent(store))
 
     def planned(node: str) -> str:
-        return node if store.read(closing.record_path(node)) is not None else ""
+        return node if store.read(shutdown_record_path(node)) is not None else ""
 
     async def recovered(reported: Collection[str], now: float) -> Collection[str]:
         status = parsed.of(store.read(FILE))
