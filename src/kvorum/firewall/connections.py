@@ -24,6 +24,8 @@ _NEW, _GET = 1 << 8 | 0, 1 << 8 | 1
 _ORIGINAL, _REPLY, _STATUS, _PROTOCOL, _TIMEOUT, _MARK, _MARK_MASK = 1, 2, 3, 4, 7, 8, 21
 _TCP, _TCP_STATE, _TCP_FLAGS = 1, 1, (4, 5)
 _TIME_WAIT = 7
+_SWAPS = {1: {1: 2, 2: 1, 3: 4, 4: 3}, 2: {2: 3, 3: 2}}
+"""For a direction's addresses and its ports: the attributes of the source and the destination."""
 _ANSWERED, _ASSURED, _CONFIRMED, _TRANSLATED = 0x02, 0x04, 0x08, 0x30
 _LIBERAL = 0x08
 """Accept any sequence number. The new node has not seen the handshake, which says how windows scale."""
@@ -54,13 +56,18 @@ def of_guest(vmid: int) -> tuple[list[Connection], bool]:
                 tcp = attributes(attributes(entry.get(_PROTOCOL, b"")).get(_TCP, b""))
                 state = tcp[_TCP_STATE][0] if _TCP_STATE in tcp else None
                 status = int.from_bytes(entry[_STATUS])
-                if (state or 0) >= _TIME_WAIT or status & _TRANSLATED:
+                if (state or 0) >= _TIME_WAIT:
                     continue
+                original, reply = entry[_ORIGINAL], entry[_REPLY]
+                if (
+                    status & _TRANSLATED
+                ):  # NAT stays with the gateway, so the target sees only the guest's side
+                    original, reply = (_turned(reply), reply) if shift else (original, _turned(original))
                 if len(found) == MAX_CONNECTIONS:
                     return list(found.values()), False
                 timeout_s, marks = int.from_bytes(entry.get(_TIMEOUT, b"")), int.from_bytes(entry[_MARK])
-                found[entry[_ORIGINAL]] = Connection(
-                    family, entry[_ORIGINAL], entry[_REPLY], timeout_s, marks, state, bool(status & _ANSWERED)
+                found[original] = Connection(
+                    family, original, reply, timeout_s, marks, state, bool(status & _ANSWERED)
                 )
     return list(found.values()), True
 
@@ -75,6 +82,17 @@ def insert(connections: Iterable[Connection]) -> int:
                 list(netlink.ask(link, _NEW, request, netlink.CREATE | netlink.ACK))
                 count += 1
     return count
+
+
+def _turned(direction: bytes) -> bytes:
+    """Returns the other direction of a connection without NAT."""
+    parts = attributes(direction)
+    return b"".join(
+        attribute(
+            part | NESTED, b"".join(attribute(swaps.get(k, k), v) for k, v in attributes(parts[part]).items())
+        )
+        for part, swaps in _SWAPS.items()
+    )
 
 
 def _body(connection: Connection) -> bytes:
