@@ -25,7 +25,7 @@ from kvorum.lab.plan import Plan
 NODES = ("n1", "n2")
 QNETD = "198.18.10.201"
 _PYTHON = "/usr/lib/kvorum/bin/python"
-_VOTES = "pvecm status | grep -q '^0x.*A,V,NMW.*(local)'"
+VOTES = "pvecm status | grep -q '^0x.*A,V,NMW.*(local)'"
 _STORE_VOTES = "journalctl -u pve-cluster -o cat | grep 'vote is.* here' | tail -1 | grep -q 'is here'"
 # Runs on the survivor and prints both times. The nodes share this machine's monotonic clock.
 _WATCH = """
@@ -68,14 +68,14 @@ def deaths(rounds: int) -> tuple[list[float], list[float]]:
         plan = Plan(2, plain=1)
         lab.up(plan, cached_roots(plan, find_deb("auto")), None)
         try:
-            cluster = _with_qdevice(lab)
+            cluster = with_qdevice(lab)
             took = [_death(cluster) for _ in range(rounds)]
         finally:
             lab.down()
     return [seen for seen, _ in took], [written for _, written in took]
 
 
-def _with_qdevice(lab: Lab) -> Cluster:
+def with_qdevice(lab: Lab) -> Cluster:
     cluster = Cluster(lab)
     cluster.run_ok("n1", "pvecm", "create", "bench", *_links(lab, "n1"))
     join(cluster, "n2", address(lab, "n1", 0))
@@ -93,7 +93,7 @@ def _with_qdevice(lab: Lab) -> Cluster:
 
 def _death(cluster: Cluster) -> tuple[float, float]:
     for node in NODES:
-        cluster.until(node, _VOTES, 60)
+        cluster.until(node, VOTES, 60)
         cluster.until(node, _STORE_VOTES, 60)
     watcher = cluster.lab.popen(
         "n2", [_PYTHON, "-c", _WATCH], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE

@@ -310,6 +310,24 @@ KINDS = (
         required={"disable": 1},
     ),
     Kind(
+        "/cluster/sdn/zones/z#",
+        "POST /cluster/sdn/zones",
+        {"zone": "z#", "type": "vxlan"},
+        {"mtu": (1400, 1300), "nodes": ("n1,n2", "n3"), "peers": ("192.0.2.1,192.0.2.2", "192.0.2.3")},
+    ),
+    Kind(
+        "/cluster/sdn/vnets/v#",
+        "POST /cluster/sdn/vnets",
+        {"vnet": "v#", "zone": "z#", "tag": "#"},
+        {"alias": ("first", "second"), "isolate-ports": (1, 0), "vlanaware": (1, 0)},
+    ),
+    Kind(
+        "/cluster/sdn/vnets/v#/subnets/z#-10.7.#.0-24",
+        "POST /cluster/sdn/vnets/v#/subnets",
+        {"subnet": "10.7.#.0/24", "type": "subnet"},
+        {"gateway": ("10.7.#.1", "10.7.#.2"), "snat": (1, 0), "dhcp-dns-server": ("192.0.2.1", "192.0.2.2")},
+    ),
+    Kind(
         "/cluster/acme/plugins/dns#",
         "POST /cluster/acme/plugins",
         {"id": "dns#", "type": "dns", "api": "acmeproxy", "data": _base64("ACMEPROXY_USERNAME=anna\n")},

@@ -132,35 +132,33 @@ async def apply(ctx: Context, change: Change) -> Networks:
     return networks
 
 
-async def until_set_up(ctx: Context, networks: Networks) -> dict[str, str]:
+async def until_set_up(ctx: Context) -> dict[str, str]:
     """Wait for the online nodes, and return a sentence for each vnet that one of them could not set up."""
     store = ctx.store
 
     def late() -> list[str]:
-        reports, online = stored.reports(store), {store.node, *store.membership.online}
-        if not networks.vnets and stored.applied(store).version == networks.version:
+        networks, reports = stored.applied(store), stored.reports(store)
+        if not networks.vnets:
             return sorted(reports)
-        return sorted(
-            node for node in online if node not in reports or reports[node].version < networks.version
-        )
+        online = sorted({store.node, *store.membership.online})
+        return [node for node in online if node not in reports or reports[node].version < networks.version]
 
     def has_gateways() -> bool:
         reports = stored.reports(store)
-        serving = {
+        settled = {
             name for each in reports.values() for name in (*each.serving, *each.faults, *each.overlapping)
         }
-        return all(v.name in serving for v in networks.private if v.routed and any(map(v.is_on, reports)))
+        needed = (
+            each for each in stored.applied(store).private if each.routed and any(map(each.is_on, reports))
+        )
+        return all(vnet.name in settled for vnet in needed)
 
     try:
-        await until(
-            lambda: not late() and has_gateways(), on=[store.on_published(stored.KEY)], within_s=SET_UP_S
-        )
+        on = [store.on_published(stored.KEY), store.watch_membership]
+        await until(lambda: not late() and has_gateways(), on=on, within_s=SET_UP_S)
     except TimeoutError:
-        if stored.applied(store).version == networks.version:
-            who = ", ".join(late()) or "the gateway's node"
-            ctx.warnings.append(
-                f"{who} did not confirm the change within {SET_UP_S:g} s; see 'pvenode problems'"
-            )
+        who = ", ".join(late()) or "the gateway's node"
+        ctx.warnings.append(f"{who} did not confirm the change within {SET_UP_S:g} s; see 'pvenode problems'")
     reports = stored.reports(store).values()
     return {name: text for each in reports for name, text in (each.failures | each.faults).items()}
 

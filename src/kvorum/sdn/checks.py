@@ -37,7 +37,7 @@ def overlap(vnet: Vnet, node: str, host: Host) -> str:
     """Says why a gateway on the node would take its own traffic, or returns ""."""
     for subnet in vnet.routed:
         own = {str(each.network): f"the network of {link.name}" for link, each in host.addresses()}
-        for text, what in (host.destinations | own).items():
+        for text, what in (*own.items(), *host.destinations.items()):
             if overlaps(subnet.network, ipaddress.ip_network(text)):
                 return (
                     f"the range {subnet.network} of network '{vnet.name}' overlaps {text}, {what} of node "

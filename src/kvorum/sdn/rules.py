@@ -166,7 +166,7 @@ def _postrouting(plan: Plan) -> Iterator[str]:
     for bridge in plan.gateways:
         name, vnet = bridge.vnet.name, bridge.vnet
         if ranges := [each.network for each in vnet.served if each.snat or vnet.is_private]:
-            yield f'ip saddr {_set(ranges)} oifname != "{name}" masquerade'
+            yield f'iifname "{name}" ip saddr {_set(ranges)} oifname != "{name}" masquerade'
         if vnet.served and plan.translations:  # the guest would answer its neighbour directly
             yield f'ip saddr {_ranges(bridge)} oifname "{name}" ct status dnat masquerade'
     for protocol in ("tcp", "udp"):

@@ -35,9 +35,11 @@ def until_status(cluster: Cluster, node: str, status: str) -> None:
 
 
 @contextmanager
-def dropping_everything(cluster: Cluster, nodes: Sequence[str] = NODES) -> Iterator[None]:
+def dropping_everything(
+    cluster: Cluster, nodes: Sequence[str] = NODES, text: str = DROP_EVERYTHING
+) -> Iterator[None]:
     cluster.run_ok("n1", "mkdir", "-p", "/etc/pve/firewall")
-    cluster.run_ok("n1", "tee", "/etc/pve/firewall/cluster.fw", input=DROP_EVERYTHING)
+    cluster.run_ok("n1", "tee", "/etc/pve/firewall/cluster.fw", input=text)
     try:
         cluster.run_ok("n1", "pvesh", "set", "/cluster/firewall/options", "--enable", "1")
         for node in nodes:
@@ -47,4 +49,4 @@ def dropping_everything(cluster: Cluster, nodes: Sequence[str] = NODES) -> Itera
     finally:
         cluster.run_ok("n1", "sh", "-c", "rm -f /etc/pve/firewall/cluster.fw /etc/pve/firewall/consent")
         for node in nodes:
-            cluster.until(node, "! nft list tables | grep -q kvorum")
+            cluster.until(node, "! nft list tables | grep -qw kvorum")

@@ -1,4 +1,4 @@
-"""Tests containers, the firewall and ACME on a real node with the two usual tools.
+"""Tests containers, networks, the firewall and ACME on a real node with the two usual tools.
 
 Ansible's modules are the real ones. Terraform's requests are replayed as the provider bpg/proxmox makes them,
 and the answers must have the types that it decodes.
@@ -51,7 +51,9 @@ class Site:
     def play_twice(self, *tasks: tuple[str, Values]) -> None:
         """Every task must change something in the first run, and nothing in the second."""
         assert [task for task in tasks if not self.module(*task)["changed"]] == []
-        files = "cd /etc/pve; grep -rs '' firewall priv/acme lxc/ local/config local/*.fw local/*.pem | sort"
+        files = (
+            "cd /etc/pve; grep -rs '' firewall sdn priv/acme lxc/ local/config local/*.fw local/*.pem | sort"
+        )
         before = self.cluster.run_ok(NODE, "sh", "-c", files)
         assert [task for task in tasks if self.module(*task)["changed"]] == []
         assert self.cluster.run_ok(NODE, "sh", "-c", files) == before
@@ -129,6 +131,43 @@ def test_ansible_manages_containers(site: Site) -> None:
         ("proxmox", {**copy, "clone": 200}),
     )
     site.play_twice(*(("proxmox", {**each, "state": "absent"}) for each in (copy, one)))
+
+
+def test_ansible_manages_zones_vnets_and_subnets(site: Site) -> None:
+    zone = {"zone": "nat", "type": "simple", "dhcp": "dnsmasq", "ipam": "pve"}
+    vxlan = {"zone": "far", "type": "vxlan", "peers": "198.18.10.1,198.18.10.2", "mtu": 1400}
+    vnet, place = {"vnet": "web", "zone": "nat", "alias": "Web servers"}, {"vnet": "web", "zone": "nat"}
+    subnet, bare = ({**place, "subnet": f"10.7.{n}.0/24", "gateway": f"10.7.{n}.1"} for n in (0, 1))
+    ranges = [{"start": "10.7.0.50", "end": "10.7.0.99"}]
+    site.play_twice(
+        *(
+            ("proxmox_zone", {**each, "update": False}) for each in (zone, vxlan)
+        ),  # an update always reports a change
+        ("proxmox_vnet", vnet),
+        ("proxmox_vnet", {"vnet": "wide", "zone": "far", "tag": 7}),
+        ("proxmox_subnet", {**subnet, "snat": True, "dhcp_range": ranges}),
+        ("proxmox_subnet", bare),
+    )
+    more = [{"start": "10.7.0.150", "end": "10.7.0.199"}]
+    site.play_twice(
+        ("proxmox_vnet", {**vnet, "isolate_ports": True}), ("proxmox_subnet", {**subnet, "dhcp_range": more})
+    )
+    site.module("proxmox_zone", {**vxlan, "mtu": 1300})
+    site.cluster.until(
+        NODE, "ip -o link show vxlan_wide | grep -q 'mtu 1300' && systemctl is-active kvorum-dns@web"
+    )
+    assert [each["zone"] for each in site.module("proxmox_zone_info", {})["zones"]] == ["far", "nat"]
+    assert len(site.module("proxmox_vnet_info", {})["vnets"][0]["subnets"][0]["dhcp-range"]) == 2
+    assert [each["ip"] for each in site.module("proxmox_ipam_info", {})["ipams"]["pve"]] == [
+        "10.7.0.1",
+        "10.7.1.1",
+    ]
+    site.play_twice(
+        *(("proxmox_subnet", {**each, "state": "absent"}) for each in (subnet, bare)),
+        *(("proxmox_vnet", {"vnet": name, "state": "absent"}) for name in ("web", "wide")),
+        *(("proxmox_zone", {"zone": name, "state": "absent"}) for name in ("nat", "far")),
+    )
+    site.cluster.until(NODE, "! ip -o link show group 27510 | grep -q .")
 
 
 def test_ansible_manages_the_firewall(site: Site) -> None:

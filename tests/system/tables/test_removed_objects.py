@@ -36,13 +36,16 @@ REMOVED = {
 """The ACL paths that go with their object. Each has the path of an example in ``KINDS``, and its ACL path."""
 OTHER_PATHS = {
     "/nodes/*": "test_a_node_takes_the_permissions_on_itself_and_on_its_own_storages_along",
+    **dict.fromkeys(("/sdn/zones/*", "/sdn/zones/*/*"), "go when the removal is applied: test_networks.py"),
+    "/sdn/ipams/*": "there is only 'pve', which can't be removed",
     "/sdn/zones/localnetwork/*": "means that bridge on every node, so its permissions stay with a warning",
 }
 DELETIONS = {
     "have an ACL path in the tables above": """
         /nodes/{node}/(qemu|lxc)/{vmid} /storage/{storage} /cluster/mapping/dir/{id} /cluster/mapping/pci/{id}
         /cluster/mapping/usb/{id} /pools /pools/{poolid} /access/groups/{groupid} /access/domains/{realm}
-        /cluster/config/nodes/{node} /nodes/{node}/network/{iface} /kvorum/move-in""",
+        /cluster/config/nodes/{node} /nodes/{node}/network/{iface} /kvorum/move-in
+        /cluster/sdn/(zones/{zone}|vnets/{vnet}) /kvorum/cluster/networks/{name}""",
     "are named in ACL entries, which go with them": """
         /access/users/{userid} /access/users/{userid}/token/{tokenid} /access/roles/{roleid}""",
     "can't be removed while another object names them": r"""
@@ -59,7 +62,8 @@ DELETIONS = {
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
         /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image}|protect/task)
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
-        /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}""",
+        /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}
+        /cluster/sdn/(lock|vnets/{vnet}/(ips|subnets/{subnet})) /kvorum/cluster/forwards/{port}""",
 }
 """The patterns for the paths of all DELETE methods, by what becomes of their objects' names."""
 

@@ -63,7 +63,7 @@ async def apply(ctx: Context, p: Finish) -> Work:
     networks = await changes.apply(own, change)
 
     async def run(log: TaskLog) -> None:
-        faults = await changes.until_set_up(own, networks)
+        faults = await changes.until_set_up(own)
         files = (name for name in ctx.store.names("sdn/firewall") if name.endswith(".fw"))
         rules = [
             f"/etc/pve/sdn/firewall/{name} has no effect: give its rules to the guests" for name in files

@@ -480,6 +480,7 @@ def _fields(kind: Kind, id: str, options: Mapping[str, str]) -> Row:
                     int(text) if key in _NUMBERS else property_string.boolean(text) if key in _FLAGS else text
                 )
     if kind is Kind.SUBNET:
+        row.setdefault(RANGES, [])
         with contextlib.suppress(ValueError):
             zone, network = values.subnet_parts(id)
             row |= {

@@ -47,7 +47,7 @@ class Settings(Named):
             config.ALLOW: allowed,
             config.ADDRESS: self.address,
             "mtu": self.mtu,
-            "alias": self.comment and " ".join(self.comment.split()),
+            "alias": self.comment,
         }
         return {key: str(value) for key, value in given.items() if value is not None}
 
@@ -118,14 +118,11 @@ async def create_network(ctx: Context, p: Creation) -> NetworkRow:
     networks. Nothing reaches them from outside, except by a forward.
     """
     addresses, settings = IPv4Network(p.range) if p.range else None, {"snat": "1", **p.options()}
-    networks = await changes.apply(
-        ctx, lambda edit, hosts: private.create(edit, hosts, p.name, addresses, settings)
-    )
-    if fault := (await changes.until_set_up(ctx, networks)).get(p.name):
+    await changes.apply(ctx, lambda edit, hosts: private.create(edit, hosts, p.name, addresses, settings))
+    if fault := (await changes.until_set_up(ctx)).get(p.name):
         with contextlib.suppress(KvorumError):
-            await changes.until_set_up(
-                ctx, await changes.apply(ctx, lambda edit, _: private.remove(edit, p.name))
-            )
+            await changes.apply(ctx, lambda edit, _: private.remove(edit, p.name))
+            await changes.until_set_up(ctx)
         raise KvorumError(fault)
     objects.warn_of_existing(ctx, f"/sdn/zones/{p.name}")
     return next(row for row in _rows(ctx) if row["name"] == p.name)
@@ -142,7 +139,7 @@ async def change_network(ctx: Context, p: Settings) -> None:
     """Change a private network. The change takes effect at once."""
     before = stored.applied(ctx.store)
     networks = await changes.apply(ctx, lambda edit, _: private.change(edit, p.name, p.options()))
-    fault = (await changes.until_set_up(ctx, networks)).get(p.name)
+    fault = (await changes.until_set_up(ctx)).get(p.name)
     ctx.warnings.extend([*filter(None, [fault]), *changes.mtu_notes(ctx.store, before, networks)])
     had_way_out = before.vnets.get(p.name, networks.vnets[p.name]).has_way_out
     if networks.vnets[p.name].has_way_out and not had_way_out and p.name in changes.users(ctx.store):
@@ -158,7 +155,8 @@ async def change_network(ctx: Context, p: Settings) -> None:
 )
 async def remove_network(ctx: Context, p: Named) -> None:
     """Remove a private network that no guest uses."""
-    await changes.until_set_up(ctx, await changes.apply(ctx, lambda edit, _: private.remove(edit, p.name)))
+    await changes.apply(ctx, lambda edit, _: private.remove(edit, p.name))
+    await changes.until_set_up(ctx)
 
 
 def _shortest(network: IPv4Network) -> str:

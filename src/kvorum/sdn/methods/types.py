@@ -7,6 +7,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
+from kvorum.core import comments
 from kvorum.interface import Context, Parameters, Privilege, SchemaPattern, list_of
 from kvorum.interface.formats import IPV4
 from kvorum.network.vnets import values
@@ -27,10 +28,16 @@ def checked(parse: Callable[[str], object]) -> AfterValidator:
     return AfterValidator(check)
 
 
+def _comment(text: str) -> str:
+    if comments.split("alias", text := " ".join(text.split()))[1]:
+        raise ValueError("a '#' at the start of a word would end the text in the file; leave it out")
+    return text
+
+
 Name = Annotated[str, AfterValidator(values.name), SchemaPattern(values.NAME)]
 Mtu = Annotated[int, Field(ge=values.MIN_MTU, le=values.MAX_MTU)]
 Port = Annotated[int, Field(ge=1, le=65535)]
-Comment = Annotated[str, Field(max_length=256)]
+Comment = Annotated[str, Field(max_length=256), AfterValidator(_comment)]
 Allowed = Annotated[str, checked(values.ipv4_networks), SchemaPattern(f"(?:{list_of(_ENTRY)})?")]
 Ipv4Address = Annotated[str, checked(values.ipv4_address), SchemaPattern(f"(?:{IPV4})?")]
 Range = Annotated[str, checked(values.ipv4_network), SchemaPattern(f"{IPV4}/[0-9]{{1,2}}")]

@@ -1,0 +1,435 @@
+"""Sends real packets through the guests' networks: ``python vnet_packets.py SCENARIO[:ARGUMENT]...``.
+
+The script runs as root. Each node, guest and neighbour is a network namespace, and the nodes get their
+devices and rules from the product's own plan. A failed check ends the script with a traceback.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import socket
+import struct
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from ipaddress import IPv4Address, ip_address
+from pathlib import Path
+
+from kvorum.core.guest_errors import GuestError
+from kvorum.firewall import connections, nft
+from kvorum.firewall.chains import Card, card_chains
+from kvorum.firewall.kernel import run_nft
+from kvorum.firewall.last_good import Chooser, Texts
+from kvorum.network import kernel
+from kvorum.network.links import tap, vlan
+from kvorum.network.links.nic import Nic
+from kvorum.network.vnets import config, model, stored
+from kvorum.network.vnets.forwards import Forward
+from kvorum.network.vnets.ipam import Lease, Leases
+from kvorum.sdn import host, plan
+from kvorum.sdn.kernel import Kernel
+
+NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
+LIBC = ctypes.CDLL(None, use_errno=True)
+ROUTER, OUTSIDE, MOVING = "198.18.10.201", "198.18.20.1", "198.18.10.77"
+PASSES_S, BLOCKED_S = 20.0, 0.15
+"""How long a packet may take if it should arrive, and how long one that should not is waited for."""
+
+
+def run(script: str) -> str:
+    return subprocess.run(["sh", "-ec", script], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def own_mounts() -> None:
+    """Lets this process mount each namespace's sysfs."""
+    assert LIBC.unshare(NEW_MOUNTS) == 0
+    run("mount --make-rprivate /")
+
+
+class Machine:
+    """A network namespace."""
+
+    def __init__(self) -> None:
+        assert LIBC.unshare(NEW_NETWORK) == 0, os.strerror(ctypes.get_errno())
+        self._descriptor = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
+        self.path = f"/proc/{os.getpid()}/fd/{self._descriptor}"
+        self.run("ip link set lo up; echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad")
+
+    def enter(self) -> None:
+        assert LIBC.setns(self._descriptor, NEW_NETWORK) == 0
+
+    @contextlib.contextmanager
+    def with_sysfs(self) -> Iterator[None]:
+        self.enter()
+        assert LIBC.mount(b"sysfs", b"/sys", b"sysfs", 0, None) == 0
+        try:
+            yield
+        finally:
+            LIBC.umount2(b"/sys", 2)
+
+    def run(self, script: str) -> str:
+        self.enter()
+        return run(script)
+
+    def open(self, type: int = socket.SOCK_STREAM, family: int = socket.AF_INET) -> socket.socket:
+        self.enter()
+        made = socket.socket(family, type)
+        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        made.settimeout(PASSES_S)
+        return made
+
+    def listen(
+        self, port: int, type: int = socket.SOCK_STREAM, family: int = socket.AF_INET
+    ) -> socket.socket:
+        server = self.open(type, family)
+        server.bind(("", port))
+        if type == socket.SOCK_STREAM:
+            server.listen()
+        return server
+
+
+def connected(
+    client: Machine, address: str, port: int, server: socket.socket
+) -> tuple[socket.socket, socket.socket]:
+    (near := client.open()).connect((address, port))
+    far = server.accept()[0]
+    far.settimeout(PASSES_S)
+    return near, far
+
+
+def carries(sender: socket.socket, receiver: socket.socket) -> None:
+    """Checks that packets of full size arrive."""
+    sender.sendall(bytes(8000))
+    left = 8000
+    while left:
+        left -= len(receiver.recv(left))
+
+
+def seen_as(client: Machine, address: str, port: int, server: Machine, server_port: int = 0) -> str:
+    """Checks that a connection works in both directions, and returns the client's address at the server."""
+    with server.listen(server_port or port) as listener:
+        near, far = connected(client, address, port, listener)
+        with near, far:
+            carries(near, far)
+            carries(far, near)
+            return far.getpeername()[0]
+
+
+def is_blocked(client: Machine, address: str, server: Machine, source: str = "") -> bool:
+    """Returns whether a datagram is lost. One way is enough for harm."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with (
+        server.listen(7000, socket.SOCK_DGRAM, family) as receiver,
+        client.open(socket.SOCK_DGRAM, family) as sender,
+    ):
+        if source:
+            sender.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+            sender.bind((source, 0))
+        sender.sendto(b"x", socket.getaddrinfo(address, 7000)[0][4])
+        return not arrives(receiver, BLOCKED_S)
+
+
+def arrives(receiver: socket.socket, within_s: float = PASSES_S) -> bool:
+    receiver.settimeout(within_s)
+    with contextlib.suppress(TimeoutError):
+        return bool(receiver.recv(2000))
+    return False
+
+
+def private(name: str, third: int, *vnet_options: str, nat: bool = True) -> tuple[str, str, str]:
+    """Returns the sections of a private network with 10.7.THIRD.0/24."""
+    options = "".join(f"\t{each}\n" for each in vnet_options)
+    return (
+        f"vxlan: {name}\n\tkvorum-private 1\n\tmtu 1400\n",
+        f"vnet: {name}\n\tzone {name}\n\ttag {third + 7}\n{options}",
+        f"subnet: {name}-10.7.{third}.0-24\n\tvnet {name}\n\tgateway 10.7.{third}.1\n\tsnat {nat:d}\n",
+    )
+
+
+class Site:
+    """Two nodes and their router on one switch. The nodes also share a second link with a neighbour."""
+
+    def __init__(self, folder: Path, *, filters_bridges: bool = False, over_ipv6: bool = False) -> None:
+        self.router, self.neighbour, self.nodes = Machine(), Machine(), {"n1": Machine(), "n2": Machine()}
+        self.kernels = {name: Kernel(folder / name) for name in self.nodes}
+        self.leases: list[Lease] = []
+        self.forwards: list[Forward] = []
+        self.gateway, self.networks = "n1", model.Networks()
+        self.tunnels = {n: f"2001:db8::{n[1]}" if over_ipv6 else f"198.18.10.{n[1]}" for n in self.nodes}
+        for machine, own in ((self.router, ROUTER), (self.neighbour, "198.18.11.201")):
+            machine.run(f"ip link add sw up type bridge; ip address add {own}/24 dev sw")
+        self.router.run(f"ip address add {OUTSIDE}/32 dev lo")
+        for name, node in self.nodes.items():
+            for number, other in enumerate((self.router, self.neighbour)):
+                node.run(f"ip link add eth{number} up type veth peer name {name} netns {other.path}")
+                node.run(f"ip address add 198.18.1{number}.{name[1]}/24 dev eth{number}")
+                other.run(f"ip link set {name} master sw up")
+            node.run(f"ip route add default via {ROUTER}; ip address add 2001:db8::{name[1]}/64 dev eth0")
+            node.run("echo 0 >/proc/sys/net/ipv4/ip_forward")
+            for setting in Path("/proc/sys/net/bridge").glob("bridge-nf-call-ip*"):
+                setting.write_text(f"{filters_bridges:d}")
+
+    def apply(self, *networks: tuple[str, str, str]) -> None:
+        texts = {kind.file: "\n".join(each[n] for each in networks) for n, kind in enumerate(config.Kind)}
+        self.networks = model.build(config.read(texts.__getitem__), 1)
+        assert not self.networks.errors, self.networks.errors
+        self.load()
+
+    def load(self) -> None:
+        reports = {
+            name: stored.Report(
+                1,
+                (f"198.18.10.{name[1]}/24", f"198.18.11.{name[1]}/24"),
+                ("198.18.10.0/24", "198.18.11.0/24"),
+                end,
+            )
+            for name, end in self.tunnels.items()
+        }
+        ends = {name: ip_address(end) for name, end in self.tunnels.items()}
+        gateways = dict.fromkeys(self.networks.vnets, self.gateway)
+        for name, node in sorted(self.nodes.items(), key=lambda each: each[0] == self.gateway):
+            with node.with_sysfs():
+                cluster = plan.Cluster(name, reports, ends, stored.nodes(reports), gateways)
+                own = host.read(kernel.read(), self.tunnels[name])
+                made = plan.make(self.networks, Leases(tuple(self.leases)), self.forwards, cluster, own)
+                assert not (failures := self.kernels[name].load(made, kernel.read())), failures
+                self.kernels[name].announce(made)
+
+    def guest(self, node: str, vmid: int, bridge: str, address: str, **options: str) -> Machine:
+        guest, name = Machine(), f"veth{vmid}i0"
+        self.nodes[node].run(f"ip link add {name} type veth peer name eth0 netns {guest.path}")
+        self.plug(node, vmid, bridge, **options)
+        gateway = f"{address.rpartition('.')[0]}.1"
+        guest.run(
+            f"ip link set eth0 mtu 1400 up; ip address add {address}/24 dev eth0; "
+            f"ip route add default via {gateway}"
+        )
+        self.leases.append(Lease(bridge, f"{gateway[:-1]}0/24", IPv4Address(address), "", vmid))
+        return guest
+
+    def plug(self, node: str, vmid: int, bridge: str, **options: str) -> None:
+        with self.nodes[node].with_sysfs():
+            tap.plug(
+                f"veth{vmid}i0",
+                "net0",
+                vlan.cable("net0", Nic("", "", bridge, options), tap.read_bridge(bridge)),
+            )
+
+
+def isolation(folder: Path, bridges: str) -> None:
+    site = Site(folder, filters_bridges=bridges == "filtered")
+    site.apply(private("lab", 0), private("other", 1))
+    (n1, n2), router = site.nodes.values(), site.router
+    near, far = site.guest("n1", 100, "lab", "10.7.0.100"), site.guest("n2", 101, "lab", "10.7.0.101")
+    stranger = site.guest("n1", 102, "other", "10.7.1.102")
+    assert seen_as(near, "10.7.0.101", 80, far) == "10.7.0.100"
+    assert seen_as(n1, "10.7.0.101", 80, far) == "10.7.0.1"
+    assert not is_blocked(near, "ff02::1%eth0", far), "IPv6 works between the guests"
+    for guest, node, own in ((near, n1, "10.7.0.100"), (far, n2, "10.7.0.101")):
+        assert seen_as(guest, OUTSIDE, 80, router) == "198.18.10.1"
+        closed = {
+            "10.7.0.1": n1,
+            "198.18.10.1": n1,
+            "198.18.11.1": n1,
+            "198.18.10.2": n2,
+            "ff02::1%eth0": node,
+        }
+        closed |= {ROUTER: router, "198.18.11.201": site.neighbour, "10.7.1.102": stranger, "10.7.1.1": n1}
+        assert [address for address, server in closed.items() if not is_blocked(guest, address, server)] == []
+        assert is_blocked(guest, OUTSIDE, router, source="10.7.1.102"), (
+            "a guest can't pass for another network's"
+        )
+        router.run("ip route replace 10.7.0.0/16 via 198.18.10.1")
+        assert is_blocked(router, own, guest) and is_blocked(router, "10.7.0.1", n1)
+    mac = n2.run("ip -o link show lab").split("link/ether ")[1][:17]
+    far.run(f"ip neighbour replace 10.7.0.9 lladdr {mac} dev eth0; ip route add 198.18.10.2 via 10.7.0.9")
+    assert is_blocked(far, "198.18.10.2", n2), "a node that is no gateway takes nothing either"
+    router.run("ip route add 198.18.11.0/24 via 198.18.10.1")
+    assert is_blocked(router, "198.18.11.201", site.neighbour), (
+        "the node is no router between its own networks"
+    )
+    _only_peers_send_vxlan(site, near)
+
+    site.apply(
+        private("lab", 0, "kvorum-allow 198.18.0.0/20,198.18.10.2,10.7.0.0/16", nat=False),
+        private("other", 1),
+    )
+    assert seen_as(near, ROUTER, 80, router) == seen_as(near, "198.18.10.2", 80, n2) == "198.18.10.1"
+    assert all(
+        is_blocked(near, *each) for each in ((OUTSIDE, router), ("198.18.10.1", n1), ("10.7.1.102", stranger))
+    )
+    with stranger.listen(7000, socket.SOCK_DGRAM) as receiver:
+        _tunnel(near, "198.18.10.2", 8, "10.7.1.255")
+        assert not arrives(receiver, BLOCKED_S), "NAT makes no guest a peer"
+    site.apply()
+    traces = (
+        "nft list tables; ip -o link show group 27510; grep -l 1 /proc/sys/net/ipv4/conf/*/forwarding; true"
+    )
+    assert [node.run(f"set +e; {traces}") for node in (n1, n2)] == ["", ""]
+
+
+def _tunnel(sender: Machine, node: str, vni: int, broadcast: str) -> None:
+    """Sends a broadcast to port 7000 inside of a VXLAN."""
+    addresses = socket.inet_aton(f"{broadcast[:-3]}9") + socket.inet_aton(broadcast)
+    head = struct.pack("!BBHIBBH", 0x45, 0, 29, 0, 64, socket.IPPROTO_UDP, 0) + addresses
+    total = sum(struct.unpack("!10H", head))
+    head = head[:10] + struct.pack("!H", ~(total % 0xFFFF) & 0xFFFF) + head[12:]
+    frame = b"\xff" * 6 + b"\x02\0\0\0\0\x09\x08\0" + head + struct.pack("!4H", 7000, 7000, 9, 0) + b"x"
+    with sender.open(socket.SOCK_DGRAM) as link:
+        link.sendto(struct.pack("!II", 0x08 << 24, vni << 8) + frame, (node, model.VXLAN_PORT))
+
+
+def _only_peers_send_vxlan(site: Site, guest: Machine) -> None:
+    with guest.listen(7000, socket.SOCK_DGRAM) as receiver:
+        _tunnel(site.router, "198.18.10.1", 7, "10.7.0.255")
+        assert not arrives(receiver, BLOCKED_S)
+        _tunnel(site.nodes["n2"], "198.18.10.1", 7, "10.7.0.255")
+        assert arrives(receiver)
+
+
+def forwards(folder: Path, bridges: str) -> None:
+    site = Site(folder, filters_bridges=bridges == "filtered")
+    site.apply(private("lab", 0, f"kvorum-address {MOVING}"), private("shut", 1, nat=False))
+    (n1, n2), router = site.nodes.values(), site.router
+    near, far = site.guest("n1", 100, "lab", "10.7.0.100"), site.guest("n2", 101, "lab", "10.7.0.101")
+    shut = site.guest("n2", 102, "shut", "10.7.1.102")
+    shut.run("ip route delete default")
+    site.forwards = [
+        Forward("tcp", 8080, 101, 80),
+        Forward("udp", 53, 101, 7000),
+        Forward("tcp", 8082, 102, 80),
+    ]
+    site.load()
+    assert seen_as(router, "198.18.10.1", 8080, far, 80) == seen_as(router, MOVING, 8080, far, 80) == ROUTER
+    assert seen_as(router, "198.18.10.2", 8080, far, 80) == "198.18.10.2"
+    assert seen_as(router, "198.18.10.2", 8082, shut, 80) == "10.7.1.1"
+    for client, address in ((n1, "198.18.10.1"), (n2, "198.18.10.2"), (near, MOVING), (near, "198.18.10.2")):
+        seen_as(client, address, 8080, far, 80)
+    assert is_blocked(router, MOVING, n1), "the moving address is only for the forwards"
+    assert seen_as(router, "198.18.10.2", 8080, n2) == ROUTER, "a node's program keeps its port"
+    with n1.open(socket.SOCK_DGRAM) as names, near.open(socket.SOCK_DGRAM) as client:
+        names.bind(("10.7.0.1", 53))
+        client.sendto(b"x", ("10.7.0.1", 53))
+        assert arrives(names), "a forward of port 53 leaves the guests their DNS"
+
+    with router.open(socket.SOCK_DGRAM) as flow, contextlib.ExitStack() as stack:
+        receivers = {
+            vmid: stack.enter_context(g.listen(7000, socket.SOCK_DGRAM))
+            for vmid, g in ((100, near), (101, far))
+        }
+        for gateway, vmid in (("n1", 101), ("n1", 100), ("n2", 100), ("n1", 101)):
+            site.gateway, site.forwards[1] = gateway, Forward("udp", 53, vmid, 7000)
+            site.load()
+            for address in ("198.18.10.1", "198.18.10.2", MOVING):
+                flow.sendto(b"x", (address, 53))
+                assert arrives(receivers[vmid]), (
+                    f"a steady flow to {address} follows to {vmid} through {gateway}"
+                )
+            assert seen_as(near, OUTSIDE, 80, router) == f"198.18.10.{gateway[1]}"
+        del site.forwards[1]
+        site.load()
+        flow.sendto(b"x", (MOVING, 53))
+        assert not arrives(receivers[101], BLOCKED_S)
+
+
+def zones(folder: Path) -> None:
+    site = Site(folder, over_ipv6=True)
+    simple = "simple: nat\n\tmtu 1400\n", *(each.replace("\ttag 9\n", "") for each in private("nat", 2)[1:])
+    plain = (
+        "vxlan: vx\n\tpeers 198.18.11.1,198.18.11.2\n\tvxlan-port 4790\n",
+        "vnet: vx\n\tzone vx\n\ttag 5\n",
+    )
+    subnet = "subnet: vx-10.7.3.0-24\n\tvnet vx\n\tgateway 10.7.3.1\n"
+    site.apply(private("lab", 0), simple, (*plain, subnet))
+    for name in site.nodes:
+        own = site.guest(name, 110 + int(name[1]), "nat", "10.7.2.9")
+        assert seen_as(own, OUTSIDE, 80, site.router) == f"198.18.10.{name[1]}"
+    first, second = site.guest("n1", 100, "lab", "10.7.0.100"), site.guest("n2", 101, "lab", "10.7.0.101")
+    seen_as(first, "10.7.0.101", 80, second)
+    router = site.guest("n2", 120, "vx", "10.7.3.2")
+    router.run("ip address add 10.7.3.1/24 dev eth0")
+    one, two = site.guest("n1", 121, "vx", "10.7.3.21"), site.guest("n1", 122, "vx", "10.7.3.22")
+    seen_as(one, "10.7.3.1", 80, router)
+    seen_as(one, "10.7.3.22", 80, two)
+    site.apply(private("lab", 0), simple, (plain[0], f"{plain[1]}\tisolate-ports 1\n", subnet))
+    three = site.guest("n1", 123, "vx", "10.7.3.23")
+    assert is_blocked(one, "10.7.3.22", two) and is_blocked(three, "10.7.3.22", two)
+    seen_as(three, "10.7.3.1", 80, router)
+    with contextlib.suppress(GuestError):
+        site.plug("n1", 123, "vx", tag="5")
+        raise AssertionError("a vnet without VLANs has taken a tag")
+
+
+def vlans(folder: Path) -> None:
+    """n1's bridge is VLAN aware, and n2's is not."""
+    site = Site(folder)
+    for name, node in site.nodes.items():
+        node.run(
+            f"ip link add vmbr0 up type bridge vlan_filtering {name == 'n1':d}; ip link set eth1 master vmbr0"
+        )
+    site.nodes["n1"].run("bridge vlan add dev eth1 vid 2-4094")
+    site.neighbour.run(
+        "ip link add link sw name sw.20 up type vlan id 20; ip address add 10.7.20.1/24 dev sw.20"
+    )
+    trunk = "vxlan: vx\n", "vnet: trunk\n\tzone vx\n\ttag 5\n\tvlanaware 1\n", ""
+    site.apply(("vlan: lan\n\tbridge vmbr0\n", "vnet: office\n\tzone lan\n\ttag 20\n", ""), trunk)
+    guests = [site.guest(name, 100 + n, "office", f"10.7.20.{100 + n}") for n, name in enumerate(site.nodes)]
+    flaps = "grep . /sys/class/net/*/carrier_changes /sys/class/net/*/ifindex"
+    with site.nodes["n1"].with_sysfs():
+        before = run(f"{flaps} | grep veth0")
+    site.load()
+    with site.nodes["n1"].with_sysfs():
+        assert run(f"{flaps} | grep veth0") == before, "what is right stays untouched"
+    for guest in guests:
+        seen_as(guest, "10.7.20.1", 80, site.neighbour)
+    seen_as(guests[0], "10.7.20.101", 80, guests[1])
+    site.apply(("vlan: lan\n\tbridge vmbr0\n", "vnet: office\n\tzone lan\n\ttag 21\n", ""), trunk)
+    assert all(is_blocked(guest, "10.7.20.1", site.neighbour) for guest in guests)
+    seen_as(guests[0], "10.7.20.101", 80, guests[1])
+    first = site.guest("n1", 110, "trunk", "10.7.5.10", tag="30")
+    seen_as(first, "10.7.5.11", 80, site.guest("n2", 111, "trunk", "10.7.5.11", tag="30"))
+    assert is_blocked(first, "10.7.5.12", site.guest("n2", 112, "trunk", "10.7.5.12", tag="31"))
+
+
+def filtered(folder: Path) -> None:
+    """A guest with a firewall keeps its connections through NAT when it changes its node."""
+    site = Site(folder)
+    site.apply(private("lab", 0))
+    guest, node = site.guest("n1", 100, "lab", "10.7.0.100"), "n1"
+    site.forwards = [Forward("tcp", 8080, 100, 80), Forward("udp", 7000, 100, 7000)]
+    site.load()
+    rules = (
+        "[OPTIONS]\nenable: 1\nmacfilter: 0\n[RULES]\nIN ACCEPT -p tcp -dport 80\nOUT DROP -p tcp -sport 80\n"
+    )
+    files = Chooser().choose(Texts("[OPTIONS]\nenable: 1\n", "", {100: rules}), None, None)
+    chains = card_chains(files.cluster, files.host, files.guests[100], Card(100, "net0", ""))
+    table = nft.guest_table([nft.card_part("veth100i0", 100, chains, files.cluster.options.log_ratelimit)])
+    for machine in site.nodes.values():
+        machine.enter()
+        run_nft("--file", "-", script=nft.script(None, {nft.GUEST_TABLE: table}))
+    assert is_blocked(site.router, "198.18.10.1", guest)
+    for target in ("n2", "n1", "n2"):
+        with site.router.listen(80) as outside, guest.listen(80) as inside:
+            download = connected(guest, OUTSIDE, 80, outside)[::-1]
+            visit = connected(site.router, "198.18.10.1", 8080, inside)[::-1]
+        for pair in (download, visit):
+            carries(*pair)
+        site.nodes[node].enter()
+        found = connections.of_guest(100)[0]
+        site.nodes[node].run(f"ip link set veth100i0 netns {site.nodes[target].path}")
+        site.plug(node := target, 100, "lab")
+        connections.insert(found)
+        with guest.open(socket.SOCK_DGRAM) as announcement:
+            announcement.sendto(b"x", ("10.7.0.9", 9))
+        for pair in (download, visit):  # the side that no rule lets in speaks first
+            carries(*pair)
+
+
+if __name__ == "__main__":
+    own_mounts()
+    for word in sys.argv[1:]:
+        with tempfile.TemporaryDirectory() as scratch:
+            globals()[word.partition(":")[0]](Path(scratch), *word.split(":")[1:])

@@ -1,0 +1,14 @@
+"""Tests the guests' networks on Debian's kernel, which has VLANs and can filter a bridge."""
+
+from __future__ import annotations
+
+import pytest
+from lab_cluster import SCRIPTS
+from lab_tools.vm import Vm
+
+pytestmark = pytest.mark.timeout(3000)
+
+
+@pytest.mark.parametrize("scenario", ["vlans", "filtered", "isolation:plain", "forwards:plain", "zones"])
+def test_packets_go_where_the_manual_says(real_kernel: Vm, scenario: str) -> None:
+    real_kernel.python((SCRIPTS / "vnet_packets.py").read_text(), scenario, timeout_s=1500)

@@ -1,0 +1,270 @@
+"""Tests the networks' API, and how addresses and gateways follow guests and nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from api_schema import answer_faults
+from three_nodes import ThreeNodes, until
+
+from kvorum.core import features
+from kvorum.core.errors import Conflict, KvorumError, PermissionDenied
+from kvorum.network.vnets import config, ipam, stored
+from kvorum.store import Edit
+
+NETWORKS, FORWARDS, SDN = "/kvorum/cluster/networks", "/kvorum/cluster/forwards", "/cluster/sdn"
+CARD, DISK = "virtio,bridge=lab", "shared:0.01,format=qcow2"
+
+
+async def network(cluster: ThreeNodes, name: str = "lab") -> Any:
+    return next(row for row in await cluster.call("GET", NETWORKS) if row["name"] == name)
+
+
+async def guests(cluster: ThreeNodes) -> dict[int, tuple[str, str]]:
+    return {
+        row["vmid"]: (row.get("address"), row.get("hostname")) for row in (await network(cluster))["guests"]
+    }
+
+
+def gateways(cluster: ThreeNodes) -> list[str]:
+    return [node for node, report in stored.reports(cluster["n3"].store).items() if "lab" in report.serving]
+
+
+async def problems(cluster: ThreeNodes) -> dict[str, str]:
+    rows = await cluster.call("POST", "/cluster/problems")
+    return {
+        row["code"]: row["message"] for row in rows if "network" in row["code"] or "forward" in row["code"]
+    }
+
+
+async def test_a_guest_keeps_address_name_and_forward_and_a_clone_gets_its_own(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster, vm = three_nodes, "/nodes/n2/qemu/100"
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await cluster.create(100, name="web", net0=CARD, scsi0=DISK, ipconfig0="ip=10.77.0.9/24,gw=10.77.0.1")
+    await cluster.call("POST", FORWARDS, {"port": 8080, "vmid": 100, "to-port": 80})
+    await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2"})
+    await cluster.run("POST", "/nodes/n2/vzdump", {"vmid": 100, "storage": "shared"})
+    (backup,) = await cluster.call("GET", "/nodes/n2/storage/shared/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n2/qemu", {"vmid": 100, "archive": backup["volid"], "force": 1})
+    await cluster.run("POST", f"{vm}/clone", {"newid": 101, "name": "web", "full": 1})
+    await cluster.run(
+        "POST", "/nodes/n2/qemu", {"vmid": 102, "archive": backup["volid"], "storage": "shared"}
+    )
+    assert await guests(cluster) == {
+        100: ("10.77.0.9", "web"),
+        101: ("10.77.0.101", "web-101"),
+        102: (None, None),
+    }
+    assert cluster.config(101).text("ipconfig0") == "ip=dhcp"
+    with pytest.raises(KvorumError, match="net0: VM 100 has the MAC address"):
+        await cluster.run("POST", "/nodes/n2/qemu/102/status/start")
+    assert "VM 102 can't start" in (await problems(cluster))["guest-network-unusable"]
+    assert [row["address"] for row in await cluster.call("GET", FORWARDS)] == ["10.77.0.9"]
+    for path in (NETWORKS, FORWARDS):
+        assert not list(answer_faults("GET", path, {"data": await cluster.call("GET", path)}))
+
+    with pytest.raises(KvorumError, match="network 'lab' is in use by VM 100, 101 and 102"):
+        await cluster.call("DELETE", f"{NETWORKS}/lab")
+    for vmid in (100, 101, 102):
+        await cluster.run("DELETE", f"/nodes/n2/qemu/{vmid}")
+    assert not stored.leases(cluster.store).all and not await cluster.call("GET", FORWARDS)
+    await cluster.call("DELETE", f"{NETWORKS}/lab")
+    assert config.read(Edit(cluster.store).text) == config.NOTHING and not await problems(cluster)
+
+
+async def test_twenty_guests_at_once_get_an_address_each_until_the_range_is_full(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster = three_nodes
+    await cluster.call("POST", NETWORKS, {"name": "lab", "range": "10.7.0.0/28"})
+    creations = (cluster.create(vmid, f"n{vmid % 3 + 1}", net0=CARD) for vmid in range(100, 120))
+    errors = [str(each) for each in await asyncio.gather(*creations, return_exceptions=True) if each]
+    assert len(errors) == 7 and all("network 'lab' has no free address" in each for each in errors)
+    assert (
+        len({address for address, _ in (await guests(cluster)).values()}) == len(cluster.store.guests()) == 13
+    )
+
+
+async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: ThreeNodes) -> None:
+    cluster, path = three_nodes, "nodes/n2/lxc/200.conf"
+    await cluster.store.write(
+        path, "hostname: dns\nnet0: name=eth0,bridge=lab,hwaddr=BC:24:11:00:00:01,ip=dhcp\n"
+    )
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await until(lambda: stored.leases(cluster.store).all)
+    assert await guests(cluster) == {200: ("10.77.0.200", "dns")}
+    await cluster.call("POST", FORWARDS, {"port": 53, "protocol": "udp", "vmid": 200})
+    await cluster.store.write(path, "hostname: dns\n")
+    await until(lambda: not stored.leases(cluster.store).all)
+    assert "guest 200 has no address in a private network" in (await problems(cluster))["forward-unusable"]
+
+
+async def test_a_damaged_record_of_addresses_is_reported_and_never_overwritten(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster = three_nodes
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await cluster.store.write(ipam.FILE, '{"zones":')
+    with pytest.raises(KvorumError, match=r"pve-ipam-state\.json can't be read"):
+        await cluster.create(100, net0=CARD)
+    await cluster.create(101, net0="virtio,bridge=vmbr0")
+    assert Edit(cluster.store).text(ipam.FILE) == '{"zones":' and "network-file-damaged" in await problems(
+        cluster
+    )
+
+
+async def test_the_gateway_leaves_a_node_in_maintenance_and_a_dead_one(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0=DISK)
+    await cluster.manage(100, "stopped")
+    first = (await cluster.call("POST", NETWORKS, {"name": "lab"}))["gateway-node"]
+    await cluster.call("POST", "/kvorum/cluster/ha/maintenance", {"node": first, "enable": 1})
+    await until(lambda: gateways(cluster) not in ([], [first]) and len(gateways(cluster)) == 1)
+    second = (await network(cluster))["gateway-node"]
+    await cluster[second].kill()
+    (third,) = {"n1", "n2", "n3"} - {first, second}
+    await until(lambda: stored.gateways(cluster.store.read(stored.GATEWAYS))["lab"].node == third)
+
+
+async def test_changes_wait_until_they_are_applied_and_can_be_discarded(three_nodes: ThreeNodes) -> None:
+    cluster, call, subnets = three_nodes, three_nodes.call, f"{SDN}/vnets/web/subnets"
+    token = {"lock-token": await call("POST", f"{SDN}/lock")}
+    with pytest.raises(Conflict, match="another client has locked"):
+        await call("POST", NETWORKS, {"name": "lab"})
+    await call(
+        "POST", f"{SDN}/zones", {"zone": "nat", "type": "simple", "dhcp": "dnsmasq", "mtu": 1400, **token}
+    )
+    await call("POST", f"{SDN}/vnets", {"vnet": "web", "zone": "nat", **token})
+    ranges = ["start-address=10.7.0.50,end-address=10.7.0.99"]
+    new = {"subnet": "10.7.0.0/24", "type": "subnet", "gateway": "10.7.0.1", "dhcp-range": ranges}
+    await call("POST", subnets, new | token)
+    await cluster.create(100, net0="virtio,bridge=web")
+    with pytest.raises(KvorumError, match="network 'web' is not applied yet"):
+        await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
+    assert await call("GET", "/nodes/n2/sdn/zones") == [{"zone": "nat", "status": "pending"}]
+    await cluster.run("PUT", SDN, token)
+    assert await call("GET", "/nodes/n2/sdn/zones/nat/content") == [{"vnet": "web", "status": "available"}]
+    await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
+    assert [row["ip"] for row in await call("GET", f"{SDN}/ipams/pve/status")] == ["10.7.0.1", "10.7.0.50"]
+    (row,) = await call("GET", subnets)
+    assert (row["id"], row["cidr"], row["mask"], row["zone"]) == (
+        "nat-10.7.0.0-24",
+        "10.7.0.0/24",
+        "24",
+        "nat",
+    )
+    assert row["dhcp-range"] == [{"start-address": "10.7.0.50", "end-address": "10.7.0.99"}]
+
+    before = config.read(Edit(cluster.store).text)
+    await call("PUT", f"{SDN}/zones/nat", {"delete": "mtu", "nodes": "n2"})
+    await call("POST", NETWORKS, {"name": "lab"})
+    zone = await call("GET", f"{SDN}/zones/nat", {"pending": 1})
+    assert (zone["state"], zone["mtu"], zone["pending"]) == (
+        "changed",
+        1400,
+        {"mtu": "deleted", "nodes": "n2"},
+    )
+    with pytest.raises(KvorumError, match="'web' is in use on a node that would lose it by VM 100"):
+        await cluster.run("PUT", SDN)
+    await call("POST", f"{SDN}/rollback")
+    await call("DELETE", f"{NETWORKS}/lab")
+    assert config.read(Edit(cluster.store).text) == before
+
+
+async def test_addresses_can_be_reserved_and_changed_but_never_given_twice(three_nodes: ThreeNodes) -> None:
+    cluster, ips, mac = three_nodes, f"{SDN}/vnets/lab/ips", "BC:24:11:00:00:01"
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await cluster.call("POST", ips, {"zone": "lab", "ip": "10.77.0.9", "mac": mac})
+    await cluster.call("POST", ips, {"zone": "lab", "ip": "10.77.0.101"})
+    await cluster.create(100, net0=f"virtio={mac},bridge=lab")
+    await cluster.create(101, net0=CARD)
+    for verb, values, refusal in (
+        ("POST", {"ip": "10.77.0.9"}, "belongs to VM 100"),
+        ("POST", {"ip": "10.77.0.1"}, "not an address for a guest"),
+        ("PUT", {"ip": "10.77.0.102", "mac": mac}, "belongs to VM 101"),
+        ("DELETE", {"ip": "10.77.0.9"}, "belongs to VM 100"),
+    ):
+        with pytest.raises(KvorumError) as error:
+            await cluster.call(verb, ips, {"zone": "lab", **values})
+        assert refusal in f"{error.value} {getattr(error.value, 'errors', '')}"
+    await cluster.call("DELETE", ips, {"zone": "lab", "ip": "10.77.0.101"})
+    await cluster.call("PUT", ips, {"zone": "lab", "ip": "10.77.0.101", "mac": mac})
+    assert [address for address, _ in (await guests(cluster)).values()] == ["10.77.0.101", "10.77.0.102"]
+
+
+async def test_copied_files_wait_and_what_kvorum_lacks_stays_in_them(three_nodes: ThreeNodes) -> None:
+    cluster, zones = three_nodes, "evpn: far\n\tcontroller c\n\tvrf-vxlan 9\n\nsimple: near\n"
+    await cluster.store.write("sdn/zones.cfg", zones)
+    await cluster.store.write("sdn/vnets.cfg", "vnet: aa\n\tzone far\n\ttag 7\n\nvnet: bb\n\tzone near\n")
+    await cluster.store.write(
+        config.RUNNING, '{"version":3,"vnets":{"ids":{"bb":{"type":"vnet","zone":"near"}}}}'
+    )
+    assert [row["state"] for row in await cluster.call("GET", NETWORKS)] == ["new", "new"]
+    task = await cluster.run("PUT", SDN)
+    assert task.log.count("WARN:") == 1 and "zone 'far' has no effect: Kvorum has no EVPN zones" in task.log
+    assert Edit(cluster.store).text("sdn/zones.cfg") == zones
+    for path, values, refusal in (
+        ("zones", {"zone": "qq", "type": "qinq"}, "no QinQ zones"),
+        ("zones", {"zone": "vx", "type": "vxlan", "fabric": "f"}, "no fabrics"),
+        ("zones", {"zone": "ss", "type": "simple", "ipam": "netbox"}, "no outside IPAM"),
+        ("vnets", {"vnet": "cc", "zone": "far", "tag": 8}, "no EVPN zones"),
+        ("controllers", {}, "no EVPN"),
+    ):
+        with pytest.raises(KvorumError, match=refusal):
+            await cluster.call("POST", f"{SDN}/{path}", values)
+
+
+async def test_a_tenant_sees_and_uses_only_its_network_and_its_rights_go_with_that(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster, ann = three_nodes, "ann@pve"
+    for name in ("lab", "other"):
+        await cluster.call("POST", NETWORKS, {"name": name})
+    await cluster.create(100)
+    await cluster.create(101, net0=CARD)
+    await cluster.call("POST", FORWARDS, {"port": 8080, "vmid": 101})
+    await cluster.call("POST", "/access/users", {"userid": ann})
+    for path, role in (
+        ("/vms/100", "PVEVMAdmin"),
+        ("/sdn/zones/lab/lab", "PVESDNUser"),
+        ("/sdn/zones/localnetwork", "PVESDNUser"),
+    ):
+        await cluster.call("PUT", "/access/acl", {"path": path, "users": ann, "roles": role})
+    await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"net0": CARD}, user=ann)
+    (row,) = await cluster.call("GET", NETWORKS, user=ann)
+    assert [guest["vmid"] for guest in row["guests"]] == [100] and not row["forwards"]
+    offered = await cluster.call("GET", "/nodes/n1/network", {"type": "vnet"}, user=ann)
+    assert [each["iface"] for each in offered] == ["lab"]
+    for verb, path, values in (
+        ("PUT", "/nodes/n1/qemu/100/config", {"net0": "virtio,bridge=other"}),
+        ("POST", FORWARDS, {"port": 8081, "vmid": 100}),
+        ("PUT", f"{NETWORKS}/lab", {"allow": "10.0.0.0/8"}),
+        ("PUT", f"{SDN}/vnets/lab", {"kvorum-allow": "10.0.0.0/8"}),
+        ("GET", f"{SDN}/vnets/other/subnets", {}),
+    ):
+        with pytest.raises(PermissionDenied):
+            await cluster.call(verb, path, values, user=ann)
+    for vmid in (100, 101):
+        await cluster.run("DELETE", f"/nodes/n1/qemu/{vmid}")
+    await cluster.call("DELETE", f"{NETWORKS}/lab")
+    assert [row["path"] for row in await cluster.call("GET", "/access/acl")] == ["/sdn/zones/localnetwork"]
+
+
+async def test_a_node_of_the_last_release_stops_a_network_before_anything_is_written(
+    three_nodes: ThreeNodes,
+) -> None:
+    def lacking(self: features.NodeVersions, feature: features.Feature) -> list[features.NodeVersion]:
+        return [features.NodeVersion("n2", True, features.Advertised("0.4.0"))] * (
+            feature is features.NETWORKS
+        )
+
+    three_nodes.patch.setattr(features.NodeVersions, "_nodes_lacking", lacking)
+    with pytest.raises(
+        KvorumError, match=r"A network for guests needs Kvorum 0\.5 on all nodes; n2 has 0\.4\.0"
+    ):
+        await three_nodes.call("POST", NETWORKS, {"name": "lab"})
+    assert not three_nodes.store.names("sdn")
