@@ -72,10 +72,22 @@ def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **optio
         raise CommandFailure("--iface needs the zone 'host'; name a guest's card as in vm100/net1")
     sides = [(direction, zone, *_side(zone, interface)) for direction, zone in ends if zone != "outside"]
     lines, action = [], "ACCEPT"
+    given = {name.replace("_", "-"): value for name, value in options.items()} | {"proto": protocol}
+
+    def ask(direction: str, path: str, iface: str) -> Any:
+        question = given | {"direction": direction} | ({"iface": iface} if iface else {})
+        return _call("GET", f"{path}/firewall/explain", question)
+
+    # A private network decides by addresses, and each end knows only its own.
+    seeks_guest = len(sides) == 2 and not to.startswith("host") and "dest" not in given
+    if seeks_guest and (address := ask("in", *sides[1][2:]).get("address")):
+        given["dest"] = address
     for direction, zone, path, iface in sides:
-        question = {name.replace("_", "-"): value for name, value in options.items()}
-        question |= {"direction": direction, "proto": protocol} | ({"iface": iface} if iface else {})
-        answer = _call("GET", f"{path}/firewall/explain", question)
+        answer = ask(direction, path, iface)
+        if direction == "out" and "address" in answer:
+            if seeks_guest and "dest" not in given:
+                raise CommandFailure(f"{zone} is in a private network; give the address of {to} in --dest")
+            given.setdefault("source", answer["address"])
         lines.append(f"{direction.upper()} of {zone}: {decision(answer)}")
         if (action := answer["action"]) != "ACCEPT":
             break

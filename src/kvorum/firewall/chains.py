@@ -364,6 +364,8 @@ def _rules(
             return None
         if (name := addresses.ipset) is None:
             return Among(addresses.spans)
+        if name.scope is Scope.SDN:
+            return Among(addresses.spans, str(name))
         return own_sets[name.name] if name.scope is Scope.GUEST else _cluster_set(cluster.ipsets[name.name])
 
     for pos, line in enumerate(rules):

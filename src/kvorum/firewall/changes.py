@@ -6,6 +6,7 @@ await change(ctx, target, lambda edit: edit.update(target.path, new_text), Guard
 from __future__ import annotations
 
 import enum
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -13,7 +14,7 @@ from collections.abc import Callable, Iterator
 from kvorum.core import plain_text
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.firewall import edits, stored, trial
+from kvorum.firewall import edits, stored, trial, vnet_sets
 from kvorum.firewall.document import Level, Part
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import OWN_FILE
@@ -126,6 +127,17 @@ def refuse_breaking(edit: Edit, target: Target, name: str) -> None:
         raise Conflict(f"{path} uses '{name}', and would get an error ({cause}); change that first").because(
             ErrorCode.FIREWALL_NAME_IN_USE, name=name, file=path
         )
+
+
+def users_of_vnet(edit: Edit, vnet: str) -> list[str]:
+    """Returns the files whose enabled rules name an IP set of a vnet, and would break without it."""
+    cluster = stored.CLUSTER.with_dependents(edit.store)
+    names = {f"{vnet.lower()}-{end}" for end in vnet_sets.PARTS}
+    return [
+        file.path
+        for file in _mentioning(edit, cluster, f"sdn/{vnet}-")
+        if names.intersection(vnet_sets.in_rules(re.sub(r"(?m)^\s*\|.*", "", edit.text(file.path))))
+    ]
 
 
 def follow_rename(edit: Edit, target: Target, part: Part, old: str, new: str) -> None:

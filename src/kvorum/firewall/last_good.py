@@ -18,6 +18,7 @@ from kvorum.firewall.document import Level, document_of
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, GuestFirewall, HostFirewall, Span
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
+from kvorum.firewall.vnet_sets import Lookup, Named, mentions, no_sets
 
 OWN_FILE = "host.fw"
 F = TypeVar("F", ClusterFirewall, HostFirewall, GuestFirewall)
@@ -64,20 +65,26 @@ class Chooser:
 
     def __init__(self) -> None:
         self._cluster: ClusterFirewall | None = None
-        self._clusters: MemoEach[str, Span | None, ClusterFirewall] = MemoEach(
-            lambda text, network: resolve_cluster(parse_cluster(text), network)
+        self._clusters: MemoEach[str, tuple[Span | None, Named], ClusterFirewall] = MemoEach(
+            lambda text, given: resolve_cluster(parse_cluster(text), given[0], dict(given[1]).get)
         )
-        self._hosts: MemoEach[str, ClusterFirewall, HostFirewall] = MemoEach(
-            lambda text, cluster: resolve_host(parse_host(text), cluster)
+        self._hosts: MemoEach[str, tuple[ClusterFirewall, Named], HostFirewall] = MemoEach(
+            lambda text, given: resolve_host(parse_host(text), given[0], dict(given[1]).get)
         )
         self._parsed: MemoEach[str, None, GuestFirewall] = MemoEach(lambda text, _: parse_guest(text))
-        self._guests: MemoEach[str, ClusterFirewall, GuestFirewall] = MemoEach(
-            lambda text, cluster: resolve_guest(self._parsed.of(text, None), cluster)
+        self._guests: MemoEach[str, tuple[ClusterFirewall, Named], GuestFirewall] = MemoEach(
+            lambda text, given: resolve_guest(self._parsed.of(text, None), given[0], dict(given[1]).get)
         )
+        self._mentions: MemoEach[str, None, tuple[str, ...]] = MemoEach(lambda text, _: mentions(text))
 
-    def choose(self, texts: Texts, good: Texts | None, local_network: Span | None) -> Files:
+    def choose(
+        self, texts: Texts, good: Texts | None, local_network: Span | None, sets: Lookup = no_sets
+    ) -> Files:
         """Returns the files that count. ``good`` comes from the previous result, if there is one."""
         outdated: list[str] = []
+
+        def named(text: str) -> Named:
+            return tuple((name, sets(name)) for name in self._mentions.of(text, None))
 
         def pick(path: str, text: str, earlier: str | None, read: Callable[[str], F]) -> tuple[F, str]:
             file = read(text)
@@ -92,13 +99,16 @@ class Chooser:
             CLUSTER_FILE,
             texts.cluster,
             good.cluster if good else None,
-            lambda text: self._clusters.of(text, local_network),
+            lambda text: self._clusters.of(text, (local_network, named(text))),
         )
         if cluster is not self._cluster:  # comparing large IP sets for each guest would take longer
             self._cluster = cluster
             self._guests.keep_only(())
         host, host_text = pick(
-            OWN_FILE, texts.host, good.host if good else None, lambda text: self._hosts.of(text, cluster)
+            OWN_FILE,
+            texts.host,
+            good.host if good else None,
+            lambda text: self._hosts.of(text, (cluster, named(text))),
         )
         guests, guest_texts = {}, {}
         for vmid, text in texts.guests.items():
@@ -106,13 +116,14 @@ class Chooser:
                 GUEST_FILE.format(vmid=vmid),
                 text,
                 good.guests.get(vmid) if good else None,
-                lambda text: self._guests.of(text, cluster),
+                lambda text: self._guests.of(text, (cluster, named(text))),
             )
         self._clusters.keep_only({texts.cluster, cluster_text})
         self._hosts.keep_only({texts.host, host_text})
         in_use = {*texts.guests.values(), *guest_texts.values()}
         self._parsed.keep_only(in_use)
         self._guests.keep_only(in_use)
+        self._mentions.keep_only(in_use | {texts.cluster, cluster_text, texts.host, host_text})
         return Files(cluster, host, guests, Texts(cluster_text, host_text, guest_texts), tuple(outdated))
 
 

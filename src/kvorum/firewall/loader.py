@@ -340,10 +340,12 @@ class Loader:
         oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
         self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
         ports = [self.vnets.with_leases(port) for port, _ in self._ports.values()]
-        inputs = (texts, self.needs, found.local_network, ports, is_on_trial)
+        inputs = (texts, self.needs, found.local_network, ports, is_on_trial, self.vnets)
         if inputs == self._inputs and turn not in self.plan.waiting:
             return
-        files = await asyncio.to_thread(self._chooser.choose, texts, self._good, found.local_network)
+        files = await asyncio.to_thread(
+            self._chooser.choose, texts, self._good, found.local_network, self.vnets.ipset
+        )
         if files.cluster.options.enable:
             self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports, turn)
             self.files, self._inputs = files, inputs

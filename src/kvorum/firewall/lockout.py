@@ -16,7 +16,7 @@ import psutil
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.firewall import stored
+from kvorum.firewall import stored, vnet_sets
 from kvorum.firewall.chains import API_PORT, node_chains
 from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker
@@ -77,7 +77,7 @@ class Judge:
         if not stored.has_consent(read(stored.CONSENT_FILE)):
             return None
         texts = Texts(read(CLUSTER_FILE), read(HOST_FILE.format(node=self.node)))
-        files = Chooser().choose(texts, self.good, self.surroundings.local_network)
+        files = Chooser().choose(texts, self.good, self.surroundings.local_network, vnet_sets.lookup(read))
         if not files.cluster.options.enable:
             return None
         return node_chains(files.cluster, files.host, self.surroundings.needs).get(Direction.IN)

@@ -79,6 +79,8 @@ class Scope(enum.StrEnum):
 
     CLUSTER = "dc"
     GUEST = "guest"
+    SDN = "sdn"
+    """The IP sets of the guests' networks. A resolved rule has their addresses in its own ``spans``."""
 
 
 class Record(msgspec.Struct, frozen=True, gc=False):

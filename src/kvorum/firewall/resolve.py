@@ -31,36 +31,39 @@ from kvorum.firewall.model import (
 from kvorum.firewall.parse import in_order
 from kvorum.firewall.rule_lines import FieldError
 from kvorum.firewall.values import contents, merged
+from kvorum.firewall.vnet_sets import Lookup, no_sets
 
 NOWHERE = Span(0, 0, 0)
 """The value of the alias ``local_network`` while the nodes' network is unknown. It contains no address."""
 
 
-def resolve_cluster(file: ClusterFirewall, local_network: Span | None = None) -> ClusterFirewall:
+def resolve_cluster(
+    file: ClusterFirewall, local_network: Span | None = None, sets: Lookup = no_sets
+) -> ClusterFirewall:
     """Resolves cluster.fw. ``local_network`` is the value of that alias unless the file defines it."""
     aliases = {LOCAL_NETWORK: Alias(LOCAL_NETWORK, local_network or NOWHERE), **file.aliases}
     names = Names(replace(file, aliases=aliases))
     file = replace(file, aliases=aliases, ipsets=names.resolved_sets(file.ipsets))
-    names = Names(file, problems=names.problems)
+    names = Names(file, problems=names.problems, sets=sets)
     groups = {name: replace(group, rules=names.rules(group.rules)) for name, group in file.groups.items()}
     rules = names.rules(file.rules)
     return replace(file, rules=rules, groups=groups, problems=in_order((*file.problems, *names.problems)))
 
 
-def resolve_host(file: HostFirewall, cluster: ClusterFirewall) -> HostFirewall:
+def resolve_host(file: HostFirewall, cluster: ClusterFirewall, sets: Lookup = no_sets) -> HostFirewall:
     """Resolves a node's file. ``cluster`` must be resolved."""
     if not (file.sets_enable or cluster.options.filter_nodes):
         file = replace(file, options=replace(file.options, enable=False))
-    names = Names(cluster)
+    names = Names(cluster, sets=sets)
     rules = names.rules(file.rules)
     return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))
 
 
-def resolve_guest(file: GuestFirewall, cluster: ClusterFirewall) -> GuestFirewall:
+def resolve_guest(file: GuestFirewall, cluster: ClusterFirewall, sets: Lookup = no_sets) -> GuestFirewall:
     """Resolves a guest's file. ``cluster`` must be resolved."""
     names = Names(cluster, file)
     file = replace(file, ipsets=names.resolved_sets(file.ipsets))
-    names = Names(cluster, file, names.problems)
+    names = Names(cluster, file, names.problems, sets)
     rules = names.rules(file.rules)
     return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))
 
@@ -69,9 +72,13 @@ class Names:
     """Looks up the names that one file may use, and collects the problems."""
 
     def __init__(
-        self, cluster: ClusterFirewall, guest: GuestFirewall | None = None, problems: Iterable[Problem] = ()
+        self,
+        cluster: ClusterFirewall,
+        guest: GuestFirewall | None = None,
+        problems: Iterable[Problem] = (),
+        sets: Lookup = no_sets,
     ) -> None:
-        self._cluster, self._guest = cluster, guest or GuestFirewall()
+        self._cluster, self._guest, self._sets = cluster, guest or GuestFirewall(), sets
         self.problems = list(problems)
 
     def alias_scope(self, name: Name) -> Scope:
@@ -85,7 +92,7 @@ class Names:
     def alias(self, name: Name) -> Span:
         """Returns an alias' addresses. Raises ``ValueError``."""
         file = self._guest if self.alias_scope(name) is Scope.GUEST else self._cluster
-        if (alias := file.aliases.get(name.name)) is None:
+        if name.scope is Scope.SDN or (alias := file.aliases.get(name.name)) is None:
             raise ValueError(f"there is no alias '{name}'")
         if alias.span is None:
             raise ValueError(f"the alias '{name}' can't be read")
@@ -131,6 +138,8 @@ class Names:
 
     def _addresses(self, rule: Rule, field: str, given: Addresses | None) -> Addresses | None:
         try:
+            if given is not None and given.ipset is not None and given.ipset.scope is Scope.SDN:
+                return Addresses(self._vnet_set(given.ipset), ipset=given.ipset)
             if given is not None and given.ipset is not None:
                 return Addresses(ipset=self._ipset(given.ipset, accepts=rule.action is Action.ACCEPT))
             if given is not None and given.aliases:
@@ -139,6 +148,13 @@ class Names:
         except ValueError as error:
             raise FieldError(field, str(error)) from None
         return given
+
+    def _vnet_set(self, name: Name) -> tuple[Span, ...]:
+        if (found := self._sets(name.name)) is None:
+            raise ValueError(f"there is no IP set '{name}'")
+        if isinstance(found, str):
+            raise ValueError(f"the IP set '{name}' can't be read: {found}")
+        return found
 
     def _ipset(self, name: Name, *, accepts: bool) -> Name:
         exact = Name(name.name, self.set_scope(name))
@@ -166,7 +182,7 @@ def ip_versions(rule: Rule) -> set[int]:
     """Returns the IP versions that a rule's own addresses and protocols allow. IP sets don't count."""
     versions = {4, 6}
     for addresses in (rule.source, rule.dest):
-        if addresses is not None and addresses.spans and not addresses.aliases:
+        if addresses is not None and addresses.spans and not (addresses.aliases or addresses.ipset):
             versions &= {span.version for span in addresses.spans}
     protocols = {service.protocol for service in rule.services}
     return versions & ({4} if protocols == {ICMP} else {6} if protocols == {ICMPV6} else {4, 6})

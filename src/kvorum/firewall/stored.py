@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from kvorum.core import plain_text
-from kvorum.firewall import options, trial
+from kvorum.firewall import options, trial, vnet_sets
 from kvorum.firewall.document import Document, Level, document_of
 from kvorum.firewall.model import (
     CLUSTER_FILE,
@@ -107,15 +107,18 @@ class Target:
 
     def resolved(self, read: Reader) -> ClusterFirewall | HostFirewall | GuestFirewall:
         """Returns the file's contents. The alias ``local_network`` has no addresses unless it is defined."""
-        shared = cluster(read)
+        shared, sets = cluster(read), vnet_sets.lookup(read)
         if self.level is Level.HOST:
-            return resolve_host(parse_host(read(self.path)), shared)
-        return resolve_guest(parse_guest(read(self.path)), shared) if self.level is Level.GUEST else shared
+            return resolve_host(parse_host(read(self.path)), shared, sets)
+        return (
+            resolve_guest(parse_guest(read(self.path)), shared, sets) if self.level is Level.GUEST else shared
+        )
 
-    def names(self, read: Reader) -> Names:
-        """Returns the names that the file may use."""
+    def names(self, read: Reader, sets: vnet_sets.Lookup | None = None) -> Names:
+        """Returns the names that the file may use. ``sets`` replaces the networks' IP sets."""
         own = self.resolved(read) if self.level is Level.GUEST else None
-        return Names(cluster(read), own if isinstance(own, GuestFirewall) else None)
+        guest = own if isinstance(own, GuestFirewall) else None
+        return Names(cluster(read), guest, sets=sets or vnet_sets.lookup(read))
 
     def with_dependents(self, store: Store) -> Target:
         """Returns this file with its ``dependents``."""
@@ -131,9 +134,10 @@ CLUSTER = Target(Level.CLUSTER)
 
 def cluster(read: Reader) -> ClusterFirewall:
     """Returns the resolved cluster.fw."""
-    return _cluster(read(CLUSTER_FILE))
+    text = read(CLUSTER_FILE)
+    return _cluster(text, vnet_sets.named_in(text, vnet_sets.lookup(read)))
 
 
 @functools.lru_cache(maxsize=2)
-def _cluster(text: str) -> ClusterFirewall:
-    return resolve_cluster(parse_cluster(text))
+def _cluster(text: str, sets: vnet_sets.Named) -> ClusterFirewall:
+    return resolve_cluster(parse_cluster(text), sets=dict(sets).get)

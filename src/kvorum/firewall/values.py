@@ -66,10 +66,10 @@ def name(text: str, limit: int = NAME_LENGTH) -> str:
 
 
 def reference(text: str) -> Name:
-    """Reads ``name``, ``dc/name`` or ``guest/name``."""
+    """Reads ``name``, ``dc/name``, ``guest/name`` or ``sdn/name``."""
     scope, _, rest = text.rpartition("/")
     if scope.lower() not in ("", *Scope):
-        raise ValueError(f"'{text}' has an unknown scope; write 'dc/' or 'guest/'")
+        raise ValueError(f"'{text}' has an unknown scope; write 'dc/', 'guest/' or 'sdn/'")
     return Name(name(rest), Scope(scope.lower()) if scope else None)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.firewall import vnet_sets
 from kvorum.firewall.chains import Gateway, Tunnel
 from kvorum.firewall.model import Span
 from kvorum.firewall.steps import single
@@ -35,8 +36,12 @@ class Known:
         if networks.version < 0 < self.networks.version:
             networks = self.networks
         with contextlib.suppress(KvorumError):
-            leases = stored.leases(store) if networks.vnets else Leases()
+            leases = stored.leases(store) if networks.version else Leases()
         return Known(networks, leases)
+
+    def ipset(self, name: str) -> vnet_sets.Contents | None:
+        """See ``vnet_sets.Lookup``."""
+        return vnet_sets.find(self.networks, self.leases, name)
 
     def with_leases(self, port: Port) -> Port:
         """Returns a card whose ``addresses`` include those that it has in its network."""

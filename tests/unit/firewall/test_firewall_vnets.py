@@ -11,17 +11,26 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
-from kvorum.firewall import dhcp, needs, stored, vnets
+from kvorum.firewall import changes, dhcp, needs, stored, vnet_sets, vnets
 from kvorum.firewall.chains import node_chains
+from kvorum.firewall.document import Level
+from kvorum.firewall.isolated import Isolation
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.last_good import Chooser, Texts
 from kvorum.firewall.loader import Loader
+from kvorum.firewall.methods import in_force
+from kvorum.firewall.methods.names import ReferenceFilter, list_references
+from kvorum.firewall.methods.places import Call
 from kvorum.firewall.model import ICMP, TCP, UDP, Direction
 from kvorum.firewall.steps import Packet
 from kvorum.guests.config import Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links.tap import tap_port
 from kvorum.network.vnets import config, ipam, model
+from kvorum.network.vnets.forwards import Forward
+from kvorum.network.vnets.isolation import Nodes
+from kvorum.network.vnets.stored import Report
+from kvorum.store import Edit
 
 IN, OUT = Direction.IN, Direction.OUT
 ON = "[OPTIONS]\nenable: 1\n"
@@ -50,6 +59,9 @@ COROSYNC = (
 def leases(address: str) -> str:
     ips = {address: {"vmid": "100", "mac": MAC}}
     return json.dumps({"zones": {"lab": {"subnets": {"10.77.0.0/24": {"ips": ips}}}}})
+
+
+LEASES = ipam.Leases.parse(leases("10.77.0.100"))
 
 
 class Node:
@@ -137,3 +149,134 @@ def test_a_vm_in_a_network_with_dhcp_is_taken_to_need_it() -> None:
     ):
         vm = VmConfig.parse(100, text)
         assert [*dhcp.blocked_cards(files.cluster, files.guests[100], vm, served)] == cards
+
+
+@pytest.mark.parametrize(
+    ("name", "spans"),
+    [
+        ("lab-all", "10.77.0.0/24"),
+        ("nat-gateway", "10.8.0.1"),
+        ("lab-no-gateway", "10.77.0.0 10.77.0.2-10.77.0.255"),
+        ("lab-dhcp", "10.77.0.50-10.77.0.199"),
+        ("far-all", ""),
+        ("guest-ipam-100", "10.77.0.100"),
+        ("guest-ipam-101", ""),
+    ],
+)
+def test_a_networks_set_has_its_addresses(name: str, spans: str) -> None:
+    assert " ".join(map(str, vnet_sets.find(NETWORKS, LEASES, name))) == spans
+
+
+async def test_a_rule_follows_its_set_and_spares_other_guests(node: Node) -> None:
+    for vmid, name in ((101, "guest-ipam-100"), (102, "LAB-all")):
+        await node.write(f"firewall/{vmid}.fw", f"{ON}[RULES]\nIN ACCEPT -source +sdn/{name}\n")
+        await node.loader.admit(tap_port(vmid, "net0", Nic.parse("virtio,bridge=vmbr0,firewall=1")))
+    other = node.loader.plan.cards["tap102i0"]
+    await node.write(ipam.FILE, leases("10.77.0.9"))
+    script = node.kernel.load.call_args.args[0]
+    assert "{ 10.77.0.9 }" in script and "add rule" not in script
+    assert node.loader.plan.cards["tap102i0"] is other
+
+
+async def test_a_missing_set_never_opens_anything(node: Node) -> None:
+    rules = "IN ACCEPT -source +sdn/lab-gateway\nIN DROP -source +sdn/lab-all\nIN ACCEPT\n"
+    await node.write("firewall/cluster.fw", f"{ON}[RULES]\n{rules}")
+    sources = ("10.77.0.1", "10.77.0.2", "203.0.113.9")
+
+    def actions() -> list[str]:
+        return [node.decides(IN, source, "192.0.2.1", TCP, 999, 25) for source in sources]
+
+    assert actions() == ["ACCEPT", "DROP", "ACCEPT"]
+    assert changes.users_of_vnet(Edit(node.store), "lab") == ["firewall/cluster.fw"]
+    assert changes.users_of_vnet(Edit(node.store), "far") == []
+    await node.write(config.RUNNING, config.encode_running(config.NOTHING, 2))
+    assert actions() == ["DROP"] * 3
+
+
+async def test_a_file_is_checked_against_the_networks(node: Node) -> None:
+    rules = "".join(f"IN DROP -source {name}\n" for name in ("+sdn/lab-all", "+sdn/labb-all", "sdn/lab-all"))
+    await node.store.write("firewall/100.fw", f"[RULES]\n{rules}")
+    file = stored.Target(Level.GUEST, "100").resolved(stored.reader(node.store))
+    assert [(each.line, each.fatal) for each in file.problems] == [(3, True), (4, True)]
+
+
+async def test_a_tenant_neither_sees_nor_uses_the_sets_of_others(node: Node) -> None:
+    rights = {("/sdn/zones/nat/Nat", "SDN.Use"), ("/vms/101", "VM.Audit")}
+    ctx = Mock(store=node.store, allowed=lambda *asked: asked in rights)
+    call = Call(ctx, stored.Target(Level.GUEST, "101"), "", None)
+    refs = [row["ref"] for row in list_references(call, ReferenceFilter())]
+    assert refs == ["+blacklist", *(f"+sdn/Nat-{part}" for part in vnet_sets.PARTS)]
+    await node.store.write("firewall/101.fw", "[RULES]\nIN DROP -source +sdn/lab-dhcp # +sdn/lab-all\n")
+    sets = call._usable_sets(call.read)
+    assert sets("lab-all") is sets("guest-ipam-100") is sets("nothing-all") is None
+    assert sets("nat-all") and sets("lab-dhcp") and sets("guest-ipam-101") == ()
+
+
+ISOLATION = Isolation(
+    NETWORKS,
+    LEASES,
+    [Forward("tcp", 8080, 100, 80)],
+    {"n1": Report(addresses=("192.0.2.1/24",), serving=("lab",)), "n2": Report(addresses=("192.0.2.2/24",))},
+    Nodes(frozenset(map(ip_address, ("192.0.2.1", "192.0.2.2")))),
+)
+
+
+def between(source: str, dest: str, port: int, protocol: int = TCP) -> Packet:
+    ends = [ip_address(text) if text else None for text in (source, dest)]
+    return Packet(6 if ":" in source + dest else 4, protocol, *ends, None, port)
+
+
+@pytest.mark.parametrize(
+    ("way", "other", "port", "drop"),
+    [
+        (OUT, "10.77.0.101", 22, None),
+        (OUT, "10.77.0.1", 53, None),
+        (OUT, "10.77.0.1", 8006, "private-node"),
+        (OUT, "192.0.2.2", 22, "private-node"),
+        (OUT, "192.0.2.2", 8080, None),
+        (OUT, "192.168.1.20", 445, None),
+        (OUT, "192.168.1.21", 445, "private-closed"),
+        (OUT, "10.8.0.5", 80, "private-closed"),
+        (OUT, "203.0.113.9", 443, None),
+        (OUT, "2001:db8::1", 443, "private-ipv6"),
+        (OUT, "fe80::1", 443, None),
+        (IN, "10.77.0.101", 22, None),
+        (IN, "192.0.2.1", 22, None),
+        (IN, "192.0.2.2", 22, "private-inbound"),
+        (IN, "", 22, "private-inbound"),
+        (IN, "203.0.113.9", 80, None),
+    ],
+)
+def test_the_explanation_knows_a_guests_private_network(way, other: str, port: int, drop: str | None) -> None:
+    packet = between(other, "", port) if way is IN else between("", other, port)
+    assert ISOLATION.at_card("lab", 100, way, packet).drop == drop
+    assert ISOLATION.at_card("vmbr0", 100, way, packet).drop is None
+
+
+@pytest.mark.parametrize(
+    ("name", "way", "packet", "drop"),
+    [
+        ("n1", IN, between("10.77.0.100", "", 22), "private-node"),
+        ("n1", IN, between("10.77.0.100", "10.77.0.1", 53, UDP), None),
+        ("n1", IN, between("192.0.2.9", "10.77.0.1", 53, UDP), "private-inbound"),
+        ("n1", IN, between("192.0.2.9", "", 4789, UDP), "vxlan-peers"),
+        ("n1", IN, between("192.0.2.2", "", 4789, UDP), None),
+        ("n1", OUT, between("", "10.77.0.100", 22), None),
+        ("n2", OUT, between("", "10.77.0.100", 22), "private-inbound"),
+        ("n1", Direction.FORWARD, between("192.0.2.9", "10.77.0.100", 22), "private-inbound"),
+        ("n1", Direction.FORWARD, between("10.77.0.100", "172.16.0.1", 22), "private-closed"),
+    ],
+)
+def test_the_explanation_knows_private_networks_at_a_node(name: str, way, packet: Packet, drop) -> None:
+    assert ISOLATION.at_node(name, way, packet).drop == drop
+
+
+async def test_the_api_explains_isolation_while_the_firewall_is_off(node: Node, monkeypatch) -> None:
+    await node.write("firewall/cluster.fw", "")
+    monkeypatch.setattr(in_force, "_ports", lambda *_: ("VM 100", [tap_port(100, "net0", Nic.parse(CARD))]))
+    ctx = Mock(store=node.store, service=lambda _: node.loader)
+    for dest, action, why in (("192.0.2.2", "DROP", "private-node"), (None, "ACCEPT", "off-cluster")):
+        question = in_force.GuestQuestion(node="n1", vmid=100, direction="out", dest=dest, dport="22")
+        answer = await in_force.explain_guest(ctx, question)
+        assert (answer["action"], answer["by"]["why"], answer["address"]) == (action, why, "10.77.0.100")
+        assert answer["depends-on"] == ["dest"] * (dest is None)

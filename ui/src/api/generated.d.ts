@@ -2370,7 +2370,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2378,6 +2378,7 @@ export interface Answers {
         text?: string;
       };
       card?: string;
+      address?: string;
       "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
       enforced: 0 | 1;
     };
@@ -2386,7 +2387,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2404,7 +2405,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2538,7 +2539,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2546,6 +2547,7 @@ export interface Answers {
         text?: string;
       };
       card?: string;
+      address?: string;
       "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
       enforced: 0 | 1;
     };
@@ -2554,7 +2556,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2572,7 +2574,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2618,7 +2620,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2626,6 +2628,7 @@ export interface Answers {
         text?: string;
       };
       card?: string;
+      address?: string;
       "depends-on": Array<"source" | "dest" | "sport" | "dport" | "icmp-type" | "iface">;
       enforced: 0 | 1;
     };
@@ -2634,7 +2637,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2652,7 +2655,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2715,6 +2718,7 @@ export interface Answers {
         card: string;
         obstacle: string;
         caution?: "" | "public" | "wireless";
+        networks?: Array<string>;
         cluster: string;
         members: Array<string>;
         identifiers: Array<string>;

@@ -253,13 +253,23 @@ export const deFirewall: FirewallText = {
     joining: "ein Knoten muss beitreten können",
     server:
       "ein Knoten erreicht immer seine Storages, Nameserver, Anmeldeserver, Fence-Geräte und das QDevice",
-    network: "ein Gastnetz bekommt immer VXLAN sowie DHCP, DNS und Ping an seinem Gateway",
+    network: "ein Netzwerk für Gäste bekommt immer VXLAN sowie DHCP, DNS und Ping an seinem Gateway",
     acme: "ein Zertifikat wird gerade bestellt",
     loopback: "Verkehr innerhalb des Knotens",
     control: "das Netz braucht solche Pakete",
     established: "Teil einer erlaubten Verbindung",
     malformed: "ein ungültiges Paket",
     synflood: "zu viele neue Verbindungen",
+    "private-node":
+      "Gäste eines privaten Netzwerks erreichen einen Knoten nur für DHCP, DNS und Ping an der Gateway-Adresse",
+    "private-closed":
+      "ein privates Netzwerk erreicht kein anderes privates Netzwerk und nur die privaten Adressen, die es erlaubt",
+    "private-no-way-out": "das private Netzwerk hat keinen Weg nach außen",
+    "private-inbound":
+      "in ein privates Netzwerk kommen nur seine Gäste, sein Gateway-Knoten und Portweiterleitungen",
+    "private-source": "die Absenderadresse gehört nicht zum privaten Netzwerk",
+    "private-ipv6": "IPv6 bleibt innerhalb eines privaten Netzwerks",
+    "vxlan-peers": "ein Knoten nimmt VXLAN nur von den Gegenstellen des Netzwerks an",
     "off-cluster": "die Firewall des Rechenzentrums ist aus",
     "off-node": "die Firewall des Knotens ist aus",
     "off-guest": "die Firewall des Gasts ist aus",

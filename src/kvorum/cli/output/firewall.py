@@ -23,6 +23,15 @@ _REASONS = {
     "acme": "port 80 is open while a certificate is being ordered",
     "loopback": "a node always reaches itself",
     "control": "IGMP and ICMP's errors always pass",
+    "private-node": "a private network's guests reach a node only for DHCP, DNS and ping "
+    "on the gateway's address",
+    "private-closed": "a private network reaches no other private network, and only the "
+    "private addresses that it allows",
+    "private-no-way-out": "the private network has no way out",
+    "private-inbound": "only its own guests, its gateway's node and port forwards reach a private network",
+    "private-source": "the sender's address is not one of its private network",
+    "private-ipv6": "IPv6 neither leaves nor enters a private network",
+    "vxlan-peers": "a node takes VXLAN only from the network's peers",
     "off-cluster": "the cluster's firewall is off",
     "off-node": "the node's firewall is off",
     "off-guest": "the guest's firewall is off",

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict, cast
 
 from pydantic import Field
 
+from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
-from kvorum.firewall import nft, packet_log, stored, values
+from kvorum.firewall import isolated, nft, packet_log, stored, values, vnets
 from kvorum.firewall.chains import card_chains, node_chains
 from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker, queue
@@ -33,6 +34,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.formats import IpAddress
+from kvorum.network.vnets import stored as networks
 from kvorum.operations.parameters import GuestPath
 from kvorum.storage import identities
 
@@ -48,7 +50,9 @@ MAX_ROWS = 5000
 Reason = Literal[
     "rule", "broken-rule", "policy", "management", "blacklist", "macfilter", "ipfilter", "dhcp", "ndp",
     "radv", "cluster", "joining", "server", "acme", "loopback", "control", "established", "malformed",
-    "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules", "network",
+    "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules", "network", "private-node",
+    "private-closed", "private-no-way-out", "private-inbound", "private-source", "private-ipv6",
+    "vxlan-peers",
 ]  # fmt: skip
 Way = Literal["in", "out", "forward"]
 NodeState = Literal["off", "running", "stopped", "failed", "unavailable"]
@@ -71,6 +75,7 @@ FirewallAnswer = TypedDict(
         "action": Verdict,
         "by": FirewallOrigin,
         "card": NotRequired[str],
+        "address": NotRequired[str],
         "depends-on": list[Literal["source", "dest", "sport", "dport", "icmp-type", "iface"]],
         "enforced": bool,
     },
@@ -302,8 +307,19 @@ async def connections(ctx: Context, p: Connections) -> int:
 
 @_on_node("GET", f"{_NODE}/explain", _AUDIT)
 async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
-    """Find out whether a new connection may reach or leave a node, and which rule decides."""
-    loader, packet = _loader(ctx), _packet(p)
+    """Find out whether a new connection may reach or leave a node, and which rule decides.
+
+    The isolation of private networks counts too. 'address' is the node's own in the one that is asked about.
+    """
+    packet, node, direction = _packet(p), ctx.store.node, Direction(p.direction)
+    state, answer = _isolation(ctx), await _by_node_rules(ctx, p, packet)
+    if own := state.gateway_towards(node, packet.dest if direction is Direction.OUT else packet.source):
+        answer["address"] = str(own)
+    return _isolated(answer, direction, state.at_node(node, direction, packet))
+
+
+async def _by_node_rules(ctx: Context, p: Question, packet: Packet) -> FirewallAnswer:
+    loader = _loader(ctx)
     await loader.sync()
     if (files := loader.files) is None:
         return _unfiltered("off-cluster")
@@ -314,12 +330,17 @@ async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
 
 
 async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
-    """Find out whether a new connection may reach or leave a GUEST, and which rule decides."""
+    """Find out whether a new connection may reach or leave a GUEST, and which rule decides.
+
+    The isolation of private networks counts too. 'address' is the card's own in such a network.
+    """
     from kvorum.firewall.plan import card_of
 
     if p.direction == "forward":
         raise ParameterError({"direction": "a guest has only the directions in and out"})
     loader, port = _loader(ctx), _port(ctx, p.vmid, p.iface)
+    state, direction = _isolation(ctx), Direction(p.direction)
+    port = port and vnets.Known(state.networks, state.leases).with_leases(port)
     packet = _packet(p, port)
     await loader.sync()
     files = loader.files
@@ -333,9 +354,36 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
         except ValueError as error:
             raise KvorumError(f"the firewall rules of guest {p.vmid} can't be loaded: {error}") from None
         answer = await _answer(ctx, chains[Direction(p.direction)], packet, loader.enforces(port))
-    if port is not None:
-        answer["card"] = port.key
-    return answer
+    if port is None:
+        return answer
+    answer["card"], bridge = port.key, port.nic.bridge or ""
+    own = packet.source if direction is Direction.OUT else packet.dest
+    if own and any(each.name == bridge for each in state.networks.private):
+        answer["address"] = str(own)
+    return _isolated(answer, direction, state.at_card(bridge, p.vmid, direction, packet))
+
+
+def _isolation(ctx: Context) -> isolated.Isolation:
+    store = ctx.store
+    reports, cluster = networks.reports(store), configuration_of(store)
+    addresses = [text for node in (cluster.nodes if cluster else ()) for text in node.addresses.values()]
+    return isolated.Isolation(
+        networks.applied(store),
+        networks.readable_leases(store),
+        networks.forwards(store),
+        reports,
+        networks.nodes(reports, addresses),
+    )
+
+
+def _isolated(answer: FirewallAnswer, direction: Direction, verdict: isolated.Verdict) -> FirewallAnswer:
+    """Adds the isolation to the firewall's answer. What a sender's own rules stop never gets that far."""
+    depends_on: Any = sorted(verdict.depends_on)
+    is_stopped = answer["action"] != "ACCEPT"
+    if verdict.drop and not (is_stopped and answer["enforced"] and direction is Direction.OUT):
+        by: FirewallOrigin = {"why": verdict.drop}
+        return {**answer, "action": "DROP", "by": by, "depends-on": depends_on, "enforced": True}
+    return answer if is_stopped else {**answer, "depends-on": sorted({*answer["depends-on"], *depends_on})}
 
 
 def _ports(ctx: Context, vmid: int) -> tuple[str, list[Port]]:

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, Field
 
 from kvorum.core.plain_text import key_and_value, listed
-from kvorum.firewall import edits, rows, stored, values
+from kvorum.firewall import edits, rows, stored, values, vnet_sets
 from kvorum.firewall.changes import broken_by, follow_rename, refuse_breaking
 from kvorum.firewall.document import Document, Part
 from kvorum.firewall.methods.places import (
@@ -26,6 +26,7 @@ from kvorum.firewall.resolve import Names
 from kvorum.firewall.rows import AliasRow, GroupRow, MemberRow, ReferenceRow, SetRow
 from kvorum.interface import Boolean, LoggedIn, NoParameters, Parameters, SchemaPattern
 from kvorum.interface.formats import IP_ADDRESS
+from kvorum.network.vnets.stored import applied, readable_leases
 from kvorum.store.edits import Edit
 
 _NETWORK = f"(?:{IP_ADDRESS})(?:/(?:[1-9]?[0-9]|1[01][0-9]|12[0-8]))?"
@@ -100,7 +101,12 @@ class ReferenceFilter(Parameters):
 def list_references(call: Call, p: ReferenceFilter) -> list[ReferenceRow]:
     """List the IP sets and aliases that the firewall rules of {owner} may use."""
     files = dict.fromkeys((stored.CLUSTER, call.target))
-    found = (row for file in files for row in rows.references(file.document(call.read)))
+    found = [row for file in files for row in rows.references(file.document(call.read))]
+    for name, comment in vnet_sets.offered(applied(call.ctx.store), readable_leases(call.ctx.store)):
+        if call.may_see(name.lower()):
+            found.append(
+                ReferenceRow(type="ipset", name=name, ref=f"+sdn/{name}", scope="sdn", comment=comment)
+            )
     return [row for row in found if p.type in (None, row["type"])]
 
 

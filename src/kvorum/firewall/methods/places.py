@@ -19,7 +19,7 @@ from pydantic import AfterValidator, Field, create_model
 from kvorum.core import plain_text
 from kvorum.core.errors import check_node
 from kvorum.core.guest_types import GuestType
-from kvorum.firewall import changes, stored, values
+from kvorum.firewall import changes, stored, values, vnet_sets
 from kvorum.firewall.document import Document, Level
 from kvorum.firewall.large_files import in_worker, queue
 from kvorum.firewall.resolve import Names
@@ -36,6 +36,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.signature import read_signature
+from kvorum.network.vnets.stored import applied
 from kvorum.operations.parameters import ContainerPath, VmPath
 from kvorum.store.edits import Edit
 
@@ -91,6 +92,7 @@ class Place:
 _ROOT = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
 _NODE = Privilege("/nodes/{node}", "Sys.Audit"), Privilege("/nodes/{node}", "Sys.Modify")
 _GUEST = Privilege("/vms/{vmid}", "VM.Audit"), Privilege("/vms/{vmid}", "VM.Config.Network")
+_SEEING = ("SDN.Audit", "SDN.Allocate", "SDN.Use")
 CLUSTER = Place("the cluster", Level.CLUSTER, "/cluster/firewall", NoParameters, *_ROOT)
 GROUP = Place("a security group", Level.CLUSTER, "/cluster/firewall/groups/{group}", GroupPath, *_ROOT)
 HOST = Place("a node", Level.HOST, "/nodes/{node}/firewall", _NodePath, *_NODE)
@@ -129,15 +131,33 @@ class Call:
         """The stored file."""
         return self.target.document(self.read)
 
+    def may_see(self, vnet_set: str) -> bool:
+        """Returns whether the caller may see the network or the guest that an IP set in ``sdn`` is about."""
+        if vmid := vnet_sets.guest_of(vnet_set):
+            return self.ctx.allowed(f"/vms/{vmid}", "VM.Audit")
+        return all(
+            any(self.ctx.allowed(f"/sdn/zones/{vnet.zone}/{vnet.name}", each) for each in _SEEING)
+            for vnet in vnet_sets.vnets_of(vnet_set, applied(self.ctx.store))
+        )
+
+    def _usable_sets(self, read: stored.Reader) -> vnet_sets.Lookup:
+        """A rule would tell the addresses of a hidden set. One that the file has already may stay."""
+        sets = vnet_sets.lookup(read)
+
+        def look_up(name: str) -> vnet_sets.Contents | None:
+            is_usable = self.may_see(name) or name in vnet_sets.in_rules(read(self.target.path))
+            return sets(name) if is_usable else None
+
+        return look_up
+
     async def change(
         self, new_text: Callable[[Document, Names], str], then: Callable[[Edit], None] = lambda edit: None
     ) -> None:
         """Replace the file's text. ``then`` may check the edit, or add to it."""
 
         def make(edit: Edit) -> None:
-            edit.update(
-                self.target.path, new_text(self.target.document(edit.text), self.target.names(edit.text))
-            )
+            names = self.target.names(edit.text, self._usable_sets(edit.text))
+            edit.update(self.target.path, new_text(self.target.document(edit.text), names))
             then(edit)
 
         await changes.change(self.ctx, self.target, make, self.guard)

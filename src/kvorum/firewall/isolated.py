@@ -1,0 +1,185 @@
+"""Explains what the isolation of the private networks does with a packet. No I/O.
+
+The rules themselves are in ``sdn/rules.py``, and hold whether the firewall is on or off. An address that the
+question leaves open stands for one on the internet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from typing import Literal
+
+from kvorum.firewall.model import ICMP, TCP, UDP, Address, Direction
+from kvorum.firewall.steps import Packet
+from kvorum.network.vnets import isolation
+from kvorum.network.vnets.forwards import Forward
+from kvorum.network.vnets.ipam import Leases
+from kvorum.network.vnets.isolation import Nodes, Why
+from kvorum.network.vnets.model import Networks, Vnet
+from kvorum.network.vnets.stored import Report
+
+Reason = Literal[
+    "private-node", "private-closed", "private-no-way-out", "private-inbound", "private-source",
+    "private-ipv6", "vxlan-peers",
+]  # fmt: skip
+_REASONS: Mapping[Why, Reason] = {
+    Why.OTHER_NETWORK: "private-closed",
+    Why.NODE: "private-node",
+    Why.NOT_INTERNET: "private-closed",
+    Why.NO_WAY_OUT: "private-no-way-out",
+}
+_PROTOCOLS = {"tcp": TCP, "udp": UDP}
+_BROADCAST = IPv4Address("255.255.255.255")
+_PING = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Without a reason to ``drop`` it, a packet passes. Other values of ``depends_on`` could change that."""
+
+    drop: Reason | None = None
+    depends_on: tuple[str, ...] = ()
+
+
+PASSES = Verdict()
+
+
+@dataclass(frozen=True, slots=True)
+class Isolation:
+    """The state of the networks."""
+
+    networks: Networks
+    leases: Leases
+    forwards: Sequence[Forward]
+    reports: Mapping[str, Report]
+    nodes: Nodes
+
+    def at_card(self, bridge: str, vmid: int, direction: Direction, packet: Packet) -> Verdict:
+        """Judges a packet that a guest's card on ``bridge`` sends or should get."""
+        if (vnet := self.networks.vnets.get(bridge)) is None or vnet.refusal:
+            return PASSES
+        if not vnet.is_private:
+            is_closed = direction is Direction.OUT and vnet.served and self._private_with(packet.dest)
+            return Verdict("private-inbound") if is_closed else PASSES
+        other, name = (packet.dest, "dest") if direction is Direction.OUT else (packet.source, "source")
+        if packet.version == 6:
+            is_near = other and (other.is_link_local or other.is_multicast or _has(vnet, other))
+            ends = [int(each) >> 64 for each in (packet.source, packet.dest) if each]
+            if is_near or (len(ends) == 2 and ends[0] == ends[1]):
+                return PASSES
+            return Verdict("private-ipv6", () if other else (name,))
+        return self._leaving(vnet, packet) if name == "dest" else self._entering(vnet, vmid, packet)
+
+    def at_node(self, node: str, direction: Direction, packet: Packet) -> Verdict:
+        """Judges a packet that a node gets, sends or routes."""
+        origin = self._private_with(packet.source)
+        if packet.iface and direction is not Direction.OUT:
+            arrives_on = next((each for each in self.networks.private if each.name == packet.iface), None)
+            origin = arrives_on or origin
+        target = self._private_with(packet.dest)
+        if direction is Direction.OUT:
+            return Verdict("private-inbound") if target and not self._serves(node, target) else PASSES
+        if origin and packet.version == 6:
+            return Verdict("private-ipv6")
+        if direction is Direction.FORWARD:
+            if origin:
+                return self._leaving(origin, packet)
+            return self._entering(target, 0, packet) if target else PASSES
+        if origin:
+            return self._to_node(origin, packet)
+        if target and packet.iface != "lo":
+            return Verdict("private-inbound")
+        return Verdict("vxlan-peers") if self._is_foreign_vxlan(node, packet) else PASSES
+
+    def gateway_towards(self, node: str, address: Address | None) -> Address | None:
+        """Returns a node's own address in the private network of ``address``, if it is the gateway."""
+        if (vnet := self._private_with(address)) is None or not self._serves(node, vnet):
+            return None
+        return next(each.gateway for each in vnet.served if address in each.network)
+
+    def _leaving(self, vnet: Vnet, packet: Packet) -> Verdict:
+        dest = packet.dest
+        if dest and any(dest == each.gateway for each in vnet.served):
+            return self._to_node(vnet, packet)
+        if dest and (_has(vnet, dest) or dest.is_multicast or dest == _BROADCAST):
+            return PASSES
+        if not vnet.served:  # without a gateway, only other guests can be meant
+            return Verdict("private-no-way-out", () if dest else ("dest",))
+        if packet.source and not _has(vnet, packet.source):
+            return Verdict("private-source")
+        if not isinstance(dest, IPv4Address):
+            return Verdict(None if vnet.has_nat else "private-no-way-out", ("dest",))
+        if self._is_forward(vnet, packet):
+            return PASSES
+        tunnels = (each for each in self.networks.vnets.values() if each.type == "vxlan")
+        ports = [each.port for each in tunnels if dest in (each.peers or self.nodes.addresses)]
+        if packet.protocol == UDP and packet.dest_port in ports:
+            return Verdict("vxlan-peers")
+        return Verdict(_REASONS.get(isolation.deciding(vnet, self.networks, self.nodes, dest).why))
+
+    def _to_node(self, vnet: Vnet, packet: Packet) -> Verdict:
+        if (packet.protocol, packet.dest_port) == (UDP, 67) and packet.source_port in (None, 68):
+            return PASSES
+        if packet.source and not _has(vnet, packet.source):
+            return Verdict("private-source")
+        if not isinstance(dest := packet.dest, IPv4Address):
+            return Verdict("private-node", ("dest",))
+        is_dns = packet.protocol in (TCP, UDP) and packet.dest_port == 53
+        is_ping = (packet.protocol, packet.icmp_type) == (ICMP, _PING)
+        if (is_dns or is_ping) and any(dest == each.gateway for each in vnet.served):
+            return PASSES
+        is_allowed = IPv4Network(dest) in vnet.allowed or self._is_forward(vnet, packet)
+        return PASSES if is_allowed else Verdict("private-node")
+
+    def _entering(self, vnet: Vnet, vmid: int, packet: Packet) -> Verdict:
+        """``vmid`` is 0 if only the packet's address names the guest."""
+        if packet.source and (_has(vnet, packet.source) or packet.source in self._gateway_addresses(vnet)):
+            return PASSES
+        ports = [
+            forward.to_port
+            for forward in self.forwards
+            if _PROTOCOLS[forward.protocol] == packet.protocol and vmid in (0, forward.vmid)
+            if not forward.refusal(self.networks) and (found := forward.target(self.networks, self.leases))
+            if found[0].name == vnet.name and packet.dest in (None, found[1].address)
+        ]
+        if packet.dest_port in ports:
+            return PASSES
+        open_values = ["source"] * (packet.source is None) + ["dport"] * bool(ports and not packet.dest_port)
+        return Verdict("private-inbound", tuple(open_values))
+
+    def _is_forward(self, vnet: Vnet, packet: Packet) -> bool:
+        """Returns whether a guest of ``vnet`` addresses a forward, on an address that its gateway knows."""
+        serving = next((each.serving for each in self.reports.values() if vnet.name in each.serving), ())
+        moving = [each.address for each in self.networks.private if each.name in (vnet.name, *serving)]
+        return packet.dest in (*self.nodes.addresses, *filter(None, moving)) and any(
+            (_PROTOCOLS[each.protocol], each.port) == (packet.protocol, packet.dest_port)
+            and not each.refusal(self.networks)
+            and each.target(self.networks, self.leases)
+            for each in self.forwards
+        )
+
+    def _is_foreign_vxlan(self, node: str, packet: Packet) -> bool:
+        own = (each for each in self.networks.vnets.values() if each.type == "vxlan" and each.is_on(node))
+        peers = [each.peers or self.nodes.addresses for each in own if each.port == packet.dest_port]
+        # ``nodes`` has no IPv6 addresses.
+        is_known = packet.version == 4 and packet.source is not None
+        return bool(packet.protocol == UDP and is_known and peers) and all(
+            packet.source not in e for e in peers
+        )
+
+    def _private_with(self, address: Address | None) -> Vnet | None:
+        routed = ((vnet, each) for vnet in self.networks.private for each in vnet.served)
+        return next((vnet for vnet, each in routed if address is not None and address in each.network), None)
+
+    def _serves(self, node: str, vnet: Vnet) -> bool:
+        return node in self.reports and vnet.name in self.reports[node].serving
+
+    def _gateway_addresses(self, vnet: Vnet) -> list[Address]:
+        serving = (each for each in self.reports.values() if vnet.name in each.serving)
+        return [IPv4Interface(text).ip for report in serving for text in report.addresses]
+
+
+def _has(vnet: Vnet, address: Address) -> bool:
+    return any(address in each.network for each in vnet.subnets)
