@@ -28,7 +28,7 @@ from kvorum.network.bridge import WITHOUT_BRIDGE
 from kvorum.node.setup import answers as answer_file
 from kvorum.node.setup.answers import Answers
 from kvorum.node.setup.plan import Step, plan, remarks
-from kvorum.node.setup.proposal import Proposal
+from kvorum.node.setup.proposal import Proposal, offers_network
 
 RESTART_S = 300.0
 POLL_S = 0.25
@@ -82,7 +82,16 @@ def _invitation(client: Client, proposal: Proposal) -> str:
 
 
 def _lack(proposal: Proposal) -> str:
-    return "" if proposal["bridge"] else f"{WITHOUT_BRIDGE}\n"
+    """Returns how guests get a network on a server without a bridge."""
+    if proposal["bridge"]:
+        return ""
+    if not (networks := proposal.get("networks")):
+        return f"{WITHOUT_BRIDGE}\n"
+    return (
+        f"Guests use the network {networks[0]}. Start a first VM, and let other machines reach its SSH:\n"
+        f"  qm launch debian --bridge {networks[0]} --sshkeys /root/.ssh/authorized_keys\n"
+        "  pvecm forward add 2222 VMID --to-port 22\n"
+    )
 
 
 def _proposal(client: Client) -> Proposal:
@@ -99,8 +108,8 @@ def _agreed_steps(client: Client, file: str, *, is_dry: bool) -> list[Step]:
     given = _read(file) if file else Answers()
     proposal = _proposal(client)
     print(findings(proposal), end="\n\n", flush=True)
-    if not file and proposal.get("caution"):
-        given = Answers(bridge=False)
+    if not file and (proposal.get("caution") or offers_network(proposal)):
+        given = Answers(bridge=False, network=offers_network(proposal))
     if file or is_dry:
         try:
             steps = plan(proposal, given)

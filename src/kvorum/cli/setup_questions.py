@@ -14,7 +14,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers
 from kvorum.node.setup.plan import check_password, describe, plan
-from kvorum.node.setup.proposal import Proposal
+from kvorum.node.setup.proposal import Proposal, offers_network
 from kvorum.node.setup.storage import Choice, SetupError, choose
 from kvorum.notifications.presets import PRESETS
 
@@ -48,6 +48,8 @@ def findings(proposal: Proposal) -> str:
         "Storage pool": ", ".join(row["storage"] for row in proposal["storages"]) or "none",
         "Notifications": ", ".join(proposal["targets"]) or "only root's local mail",
     }
+    if networks := proposal.get("networks"):
+        rows["Guests' networks"] = ", ".join(networks)
     lines = [f"{title + ':':<19}{text}" for title, text in rows.items()]
     if proposal["sources"]:
         lines += ["Room for a storage:", *_places(proposal)]
@@ -78,12 +80,14 @@ class Interview:
         name = _until_valid(self._name) if is_alone else ""
         has_choice = proposal["needs_address"] and len(proposal["addresses"]) > 1
         address = _until_valid(self._address) if has_choice else ""
-        bridge = _until_valid(self._bridge) if proposal["card"] else False
+        is_served = proposal.get("caution") and proposal.get("networks")
+        bridge = _until_valid(self._bridge) if proposal["card"] and not is_served else False
         cluster = _until_valid(self._cluster) if is_alone else None
+        joins = cluster is not None and not cluster.create  # its networks and notifications will apply
+        network = offers_network(proposal) and not (bridge or joins) and _until_valid(self._network)
         choice = _until_valid(self._storage) if proposal["sources"] and not proposal["storages"] else None
-        joins = cluster is not None and not cluster.create  # the cluster's notifications will apply
         notifications = None if proposal["targets"] or joins else _until_valid(self._notifications)
-        answers = Answers(password, "", name, address, bridge, cluster, None, notifications)
+        answers = Answers(password, "", name, address, bridge, cluster, None, notifications, network)
         return answers, choice
 
     def _ask(self, question: str, default: str = "") -> str:
@@ -121,6 +125,10 @@ class Interview:
         if self.proposal.get("caution"):
             question = f"{question} Say yes only if your provider allows further MAC addresses."
             return self._one_of(question, ("no", "yes")) == "yes"
+        return self._one_of(question, ("yes", "no")) == "yes"
+
+    def _network(self) -> bool:
+        question = "Give guests a private network, from which they reach the internet through NAT?"
         return self._one_of(question, ("yes", "no")) == "yes"
 
     def _cluster(self) -> ClusterAnswers | None:

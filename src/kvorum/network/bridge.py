@@ -32,8 +32,8 @@ CAUTIONS: Mapping[Caution, str] = {
 }
 """The reasons for which no bridge is proposed."""
 WITHOUT_BRIDGE = (
-    "Without a bridge, a VM with '--net0 virtio' reaches the network but can't be reached, and containers "
-    "have no network."
+    "Without a bridge, give the guests a private network with 'pvecm network create NAME'. Until then, a VM "
+    "with '--net0 virtio' reaches the network but can't be reached, and containers have no network."
 )
 _CARD_OPTIONS = ("hwaddress", "bond-", "vlan-", "link-", "ethernet-", "offload-", "hardware-", "driver-")
 """The beginnings of the options that set up the device itself, and therefore stay with the card."""

@@ -12,9 +12,11 @@ import pytest
 from kvorum.cli import setup
 from kvorum.cli.main import main
 from kvorum.cli.setup_questions import Interview
+from kvorum.node.setup.answers import parse
 from kvorum.node.setup.facts import Disk, Facts, Network
 from kvorum.node.setup.plan import plan
 from kvorum.node.setup.proposal import GIB, propose
+from kvorum.node.setup.storage import SetupError
 
 FACTS = Facts(
     "n1", network=Network(["192.0.2.1"], ["127.0.1.1"], card="eno1"), disks=[Disk("sdb", 9 * GIB, "", "S1")]
@@ -141,11 +143,40 @@ def test_a_public_address_gets_a_bridge_only_by_a_yes_or_a_file(
 ) -> None:
     public = replace(FACTS, network=replace(FACTS.network, caution="public"))
     server.answer(STATE, {"daemon": 1, "proposal": propose(public)})
-    assert typing(monkeypatch, "", "", "", "", "") == main("pvenode", ["setup", "--dry-run"]) == 0
+    assert typing(monkeypatch, "", "", "", "no", "", "") == main("pvenode", ["setup", "--dry-run"]) == 0
     screen = capsys.readouterr().out
     assert posts(server) == [] and "Create the bridge" not in screen and "--net0 virtio" in screen
     assert from_file(tmp_path, 'name = "n1"') == 0 and posts(server) == [BRIDGE]
     assert "WARN: the server has a public address" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("lack", [{"caution": "public"}, {"caution": "wireless", "card": ""}, {"card": ""}])
+def test_a_server_without_a_proposed_bridge_is_offered_a_network(server, monkeypatch, capsys, lack) -> None:
+    network = replace(FACTS.network, **lack)
+    server.answer(STATE, {"daemon": 1, "proposal": propose(replace(FACTS, network=network))})
+    assert typing(monkeypatch, *[""] * (6 if network.card else 5), "yes") == 0
+    assert posts(server) == ["/kvorum/cluster/networks"]
+    done = replace(FACTS, network=replace(network, vnets=["guests"]))
+    server.answer(STATE, {"daemon": 1, "proposal": propose(done)})
+    assert typing(monkeypatch, "", "", "", "") == 0 and len(posts(server)) == 1
+    assert "qm launch debian --bridge guests" in capsys.readouterr().out
+
+
+def test_a_file_makes_a_network_once_and_not_before_a_join() -> None:
+    def kinds(text: str, *vnets: str) -> list[str]:
+        facts = replace(FACTS, network=replace(FACTS.network, caution="public", vnets=vnets))
+        steps = plan(propose(facts), parse(text.encode()))
+        return [step.kind for step in steps if step.kind != "address"]
+
+    assert kinds("network = true") == kinds('network = "lab"', "other") == ["network"]
+    assert (
+        kinds("network = true", "other") == kinds('network = "lab"', "lab") == kinds("bridge = false") == []
+    )
+    assert kinds("network = true\nbridge = true") == ["bridge", "network"]
+    join = f'network = true\n[cluster]\njoin = "n2"\npassword = "x"\nfingerprint = "{FINGERPRINT}"'
+    assert kinds(join) == ["cluster"]
+    with pytest.raises(SetupError, match="not a name of 2 to 8"):
+        kinds('network = "far-too-long"')
 
 
 def test_the_first_server_shows_the_fingerprint_that_the_second_will_see(

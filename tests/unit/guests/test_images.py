@@ -70,6 +70,8 @@ def test_a_storage_with_snapshots_beats_a_larger_one_without() -> None:
     assert plan.best_storage(plan.Candidate(*each) for each in sizes) == "thin"
     assert [plan.best_bridge(each) for each in (["br0", "vmbr0"], ["lan", "dmz"], [])] == ["vmbr0", "dmz", ""]
     assert plan.best_bridge(["docker0", "lxcbr0", "vmbr1"]) == "vmbr1"
+    for other, best in (("cni0", "guests"), ("br0", "br0"), ("vmbr1", "vmbr1")):
+        assert plan.best_bridge([other, "guests"], ["guests"]) == best
     assert plan.best_bridge(["docker0", "br-0123456789ab"]) == ""
 
 

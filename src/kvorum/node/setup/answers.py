@@ -54,6 +54,8 @@ class Answers(_Table, frozen=True):
     storage: StorageAnswers | None = None
     notifications: Mapping[str, str | int] | None = None
     """``service`` names the preset, and the other keys are its inputs."""
+    network: bool | str = False
+    """The name of a private network for the guests, or whether to make one with the proposed name."""
 
     @property
     def has_secrets(self) -> bool:

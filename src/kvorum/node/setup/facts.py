@@ -87,6 +87,8 @@ class Network:
     obstacle: str = ""
     """Why no card is proposed."""
     caution: Caution = ""
+    vnets: Sequence[str] = ()
+    """The server's networks for guests that have DHCP."""
 
 
 @dataclass(frozen=True, slots=True)

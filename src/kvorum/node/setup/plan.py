@@ -16,6 +16,7 @@ from kvorum.core import ids
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import visible
 from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
+from kvorum.network.vnets import values as vnet_values
 from kvorum.node.setup.answers import Answers, ClusterAnswers, StorageAnswers
 from kvorum.node.setup.facts import StorageType
 from kvorum.node.setup.proposal import GIB, Proposal, SetupSource, is_own_name
@@ -24,7 +25,8 @@ from kvorum.notifications.presets import PRESETS
 
 MIN_PASSWORD = 8
 MAX_CLUSTER_NAME = 15
-Kind = Literal["password", "name", "address", "bridge", "cluster", "storage", "notifications"]
+DEFAULT_NETWORK = "guests"
+Kind = Literal["password", "name", "address", "bridge", "cluster", "network", "storage", "notifications"]
 _TITLES: Mapping[StorageType, str] = {"lvmthin": "LVM-thin", "zfspool": "ZFS"}
 _INSTALLS: Mapping[StorageType, str] = {
     "lvmthin": "Install lvm2 and thin-provisioning-tools for it.",
@@ -49,7 +51,7 @@ def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> l
     """
     node = answers.name or proposal["node"]
     own = f"/kvorum/nodes/{node}"
-    joins = answers.cluster is not None and not answers.cluster.create and not proposal["cluster"]
+    joins = _joins(answers) and not proposal["cluster"]
     kept = [row["storage"] for row in proposal["storages"] if joins and is_own_name(row["storage"])]
     choice = typed or (_from_file(proposal, answers.storage) if answers.storage else None)
     name = answers.storage.name if answers.storage else ""
@@ -57,8 +59,9 @@ def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> l
         *_password(proposal, answers),
         *_name(proposal, node),
         *_address(proposal, node, answers.address),
-        *_bridge(proposal, own, answers.bridge),
+        *_bridge(proposal, own, _wanted_bridge(proposal, answers)),
         *(_cluster(proposal, answers.cluster) if answers.cluster else ()),
+        *(() if _joins(answers) else _network(proposal, answers.network)),
         *(Step("storage", f"Keep the storage {old}.", f"{own}/setup/storage", {"on": old}) for old in kept),
         *([_storage(proposal, own, choice, name)] if choice else ()),
         *(_notifications(proposal, answers.notifications) if answers.notifications is not None else ()),
@@ -70,14 +73,26 @@ def remarks(proposal: Proposal, answers: Answers) -> Iterator[str]:
     if (
         proposal.get("caution") == "public"
         and proposal["card"]
-        and answers.bridge in (None, True, "", proposal["card"])
+        and _wanted_bridge(proposal, answers) in (None, True, "", proposal["card"])
     ):
-        yield f"{CAUTIONS['public']}; unless yours allows them, write bridge = false"
+        yield f"{CAUTIONS['public']}; unless yours allows them, write bridge = false and network = true"
     if proposal["bridge"] and isinstance(card := answers.bridge, str) and card:
         yield (
             f"this server already has the bridge {proposal['bridge']}, so the card '{visible(card)}' is "
             "neither checked nor changed"
         )
+    if answers.network and _joins(answers):
+        yield "a server that joins gets the cluster's networks, so 'network' is not used"
+
+
+def _joins(answers: Answers) -> bool:
+    return answers.cluster is not None and not answers.cluster.create
+
+
+def _wanted_bridge(proposal: Proposal, answers: Answers) -> bool | str | None:
+    """A private network takes the place of a risky bridge that nobody has asked for."""
+    has_network = answers.network or proposal.get("networks")
+    return False if answers.bridge is None and has_network and proposal.get("caution") else answers.bridge
 
 
 def describe(source: SetupSource) -> str:
@@ -156,6 +171,18 @@ def _bridge(proposal: Proposal, own: str, wanted: bool | str | None) -> Iterator
         yield Step("bridge", text, f"{own}/network/bridge", {"card": card})
     elif wanted:
         raise SetupError(f"no bridge can be proposed; 'pvenode network bridge' says: {proposal['obstacle']}")
+
+
+def _network(proposal: Proposal, wanted: bool | str) -> Iterator[Step]:
+    present = proposal.get("networks", [])
+    if not wanted or wanted in present or (wanted is True and present):
+        return
+    try:
+        name = DEFAULT_NETWORK if wanted is True else vnet_values.name(wanted)
+    except ValueError as error:
+        raise SetupError(visible(f"'network': {error}")) from None
+    text = f"Create the private network {name}, whose guests reach the internet through NAT."
+    yield Step("network", text, "/kvorum/cluster/networks", {"name": name})
 
 
 def _token(wanted: ClusterAnswers) -> JoinToken:

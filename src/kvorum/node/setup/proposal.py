@@ -58,6 +58,8 @@ class Proposal(TypedDict):
     obstacle: str
     caution: NotRequired[Caution]
     """What speaks against a bridge. With a caution, ``card`` is possible but not proposed."""
+    networks: NotRequired[list[str]]
+    """The node's networks for guests that have DHCP. With one of them, guests need no bridge."""
     cluster: str
     members: list[str]
     identifiers: list[str]
@@ -88,6 +90,7 @@ def propose(facts: Facts) -> Proposal:
         card="" if network.bridge else network.card,
         obstacle="" if network.bridge else network.obstacle,
         caution="" if network.bridge else network.caution,
+        networks=list(network.vnets),
         cluster=facts.cluster,
         members=list(facts.members),
         identifiers=list(facts.identifiers),
@@ -97,6 +100,12 @@ def propose(facts: Facts) -> Proposal:
         installed=list(facts.installed),
         targets=list(facts.targets),
     )
+
+
+def offers_network(proposal: Proposal) -> bool:
+    """Returns whether the guests lack a network, and no bridge is proposed for them."""
+    has_one = proposal["bridge"] or proposal.get("networks")
+    return not has_one and bool(proposal.get("caution") or not proposal["card"])
 
 
 def is_own_name(name: str) -> bool:

@@ -17,6 +17,7 @@ from kvorum.core.host_files import HostFiles
 from kvorum.network import bridge as network_bridge
 from kvorum.network.apply import CURRENT
 from kvorum.network.host import NetworkHost
+from kvorum.network.vnets import stored
 from kvorum.node.disks import guard, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.inventory import Row
@@ -84,10 +85,14 @@ class Survey:
             for own in link.addresses
         }
         local = await asyncio.to_thread(local_addresses)
+        vnets = stored.applied(self.store).vnets.values()
         network = Network(
             sorted(local, key=lambda address: (":" in address, address not in routed)),
             await resolve(self.store.node),
             bridge=next(iter(guest_bridges(running)), ""),
+            vnets=[
+                each.name for each in vnets if each.has_dhcp and each.served and each.is_on(self.store.node)
+            ],
         )
         try:
             facts = await self.host.facts(self.files, await asyncio.to_thread(self.files.read, CURRENT))

@@ -50,11 +50,18 @@ def best_storage(candidates: Iterable[Candidate]) -> str:
     return best.storage if best else ""
 
 
-def best_bridge(bridges: Collection[str]) -> str:
-    """Returns the first vmbr, or else another bridge; or "" for none. Docker's bridges have no DHCP."""
+def best_bridge(bridges: Collection[str], vnets: Collection[str] = ()) -> str:
+    """Returns the first vmbr, or else another bridge; or "" for none. Docker's bridges have no DHCP.
+
+    ``vnets`` have DHCP and NAT. They come before all bridges except those that are named like ``br0``.
+    """
+    if any(name in vnets for name in bridges):
+        bridges = [name for name in bridges if name in vnets or re.fullmatch(r"vmbr.*|br\d+", name)]
     usable = (name for name in bridges if not re.fullmatch(r"docker(\d+|_gwbridge)|br-[0-9a-f]{12}", name))
     return min(
-        usable, key=lambda name: (name != DEFAULT_BRIDGE, not name.startswith("vmbr"), name), default=""
+        usable,
+        key=lambda name: (name != DEFAULT_BRIDGE, not name.startswith("vmbr"), name in vnets, name),
+        default="",
     )
 
 

@@ -29,6 +29,7 @@ from kvorum.interface import (
 )
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.bridge_rights import bridge_path
+from kvorum.network.vnets.stored import applied
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import NewSize, Setting, settings_of
 from kvorum.operations.rate import rate_kib_s
@@ -232,7 +233,10 @@ async def launch(ctx: Context, p: LaunchParameters) -> Work:
     settings |= hardware_for(ctx, VmConfig.parse(vmid, ""), settings)
     card = VmConfig.parse(vmid, "").edit(settings).nics["net0"]
     if card.bridge and not manager.starter.resources.bridge_exists(card.bridge):
-        advice = "create it with 'pvenode network bridge', or choose another one"
+        advice = (
+            "create it with 'pvenode network bridge', choose another one, or make a private network with "
+            "'pvecm network create NAME'"
+        )
         text = f"this node has no bridge '{card.bridge}'; {advice}"
         if p.start:
             raise ParameterError({"bridge": text})
@@ -285,4 +289,6 @@ async def _default_storage(ctx: Context) -> str:
 def _default_bridge(ctx: Context) -> str:
     bridges = ctx.service(GuestManager).starter.resources.bridges()
     names = (plan.DEFAULT_BRIDGE,) if bridges is None else bridges
-    return plan.best_bridge([name for name in names if ctx.allowed(bridge_path(ctx.store, name), "SDN.Use")])
+    usable = [name for name in names if ctx.allowed(bridge_path(ctx.store, name), "SDN.Use")]
+    vnets = applied(ctx.store).vnets
+    return plan.best_bridge(usable, [name for name, vnet in vnets.items() if vnet.has_dhcp and vnet.has_nat])
