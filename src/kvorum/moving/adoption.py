@@ -7,17 +7,18 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from kvorum.access.objects import Removal
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.moving import firewall, guests, hold, jobs, settings, storages, users
+from kvorum.moving import firewall, guests, hold, jobs, networks, settings, storages, users
 from kvorum.moving.archive import Archive
 from kvorum.moving.hold import ORIGINS, RECORD, Waiting
 from kvorum.moving.plan import Move, Part, Plan
+from kvorum.sdn.host import Host
 from kvorum.storage import StorageConfig
 from kvorum.storage.config import FILE as STORAGES
 from kvorum.store import Edit, File, Write
@@ -32,8 +33,18 @@ _STATE = re.compile(r"ha/(?:manager_status|crm_commands)|nodes/[^/]+/lrm_status|
 _RESTORE = "'pvecm config history' has its earlier versions"
 
 
-def start(edit: Edit, archive: Archive, old: str, present: StorageConfig, files: ClusterFiles) -> Move:
-    """Adopt the old node ``old``, and put its guests on hold. ``present`` is the cluster's storage.cfg."""
+def start(
+    edit: Edit,
+    archive: Archive,
+    old: str,
+    present: StorageConfig,
+    files: ClusterFiles,
+    hosts: Mapping[str, Host] | None = None,
+) -> Move:
+    """Adopt the old node ``old``, and put its guests on hold.
+
+    ``present`` is the cluster's storage.cfg. The networks for guests must suit the nodes in ``hosts``.
+    """
     if old not in archive.nodes:
         raise ParameterError({"from": f"the archive has no node '{old}', only: {', '.join(archive.nodes)}"})
     _check_no_other_move(edit, old)
@@ -43,6 +54,7 @@ def start(edit: Edit, archive: Archive, old: str, present: StorageConfig, files:
     before = hold.decode(file) if (file := edit.original(RECORD.format(node=move.node))) else None
     guests.adopt(move, before.guests if before else ())
     settings.adopt(move, files)
+    networks.adopt(move, hosts or {})
     firewall.adopt(move)
     if is_new := old not in origins:
         move.new.add(f"/nodes/{move.node}")
@@ -88,7 +100,7 @@ def cancel(edit: Edit, files: ClusterFiles) -> list[str]:
     return [
         f"removed the guests of {waiting.old}, but not their volumes: {_list(sorted(paths, key=int))}",
         f"removed their storages, but not their data: {_list(_remove_storages(edit, waiting))}",
-        "users, their other permissions, mappings and other settings stay",
+        "users, their other permissions, mappings, networks and other settings stay",
     ]
 
 
@@ -193,7 +205,7 @@ def _name_the_rest(move: Move) -> None:
         if path.startswith(f"nodes/{move.old}/pveproxy-ssl."):
             plan.add(Part.LEFT_OUT, "the web page's own certificate ('pvenode cert set' installs it)")
         elif path.endswith(".fw") and not is_elsewhere:
-            plan.add(Part.LEFT_OUT, "the firewall rules of SDN and of guests that are left out", path)
+            plan.add(Part.LEFT_OUT, "the firewall rules of guests and vnets that are left out", path)
         elif archive.store[path].strip() and not (
             is_elsewhere or _KEYS.fullmatch(path) or _STATE.fullmatch(path)
         ):

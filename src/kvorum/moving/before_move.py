@@ -47,6 +47,7 @@ STORAGE_TYPES = frozenset(
         "zfspool",
     )
 )
+OTHER_ZONES = {"evpn": "EVPN", "qinq": "QinQ", "faucet": "Faucet"}
 UNSUPPORTED_KEYS = r"amd-sev|intel-tdx|ivshmem|parallel\d+"
 UNSUPPORTED_DISK_OPTIONS = frozenset(("scsiblock", "snapshot"))
 _DRIVE = r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+"
@@ -131,7 +132,7 @@ class Saved(NamedTuple):
 
 
 class Section(NamedTuple):
-    """An entry of storage.cfg."""
+    """An entry of storage.cfg, or of a similar file."""
 
     type: str
     id: str
@@ -272,8 +273,8 @@ def walk(top: Path, strict: bool = False, mounts: frozenset[Path] = frozenset())
         yield from (Path(folder, name) for name in sorted(names))
 
 
-def parse_storages(text: str, node: str) -> dict[str, Section]:
-    """Returns the storages that a node has, by id. ``local`` always exists."""
+def parse_sections(text: str) -> dict[str, Section]:
+    """Returns the entries of a file, by id."""
     found: dict[str, Section] = {}
     options: dict[str, str] = {}
     for line in text.splitlines():
@@ -283,6 +284,12 @@ def parse_storages(text: str, node: str) -> dict[str, Section]:
             found.setdefault(header[2], Section(header[1], header[2], options))
         elif words and not words[0].startswith("#"):
             options.setdefault(words[0], re.sub(r"\s+#.*", "", words[1]).strip() if words[1:] else "1")
+    return found
+
+
+def parse_storages(text: str, node: str) -> dict[str, Section]:
+    """Returns the storages that a node has, by id. ``local`` always exists."""
+    found = parse_sections(text)
     found.setdefault("local", Section("dir", "local", {"path": "/var/lib/vz"}))
     return {
         id: each
@@ -356,10 +363,41 @@ def check_vm(server: Server, vmid: int, text: str) -> Iterator[Finding]:
 def check_card(server: Server, guest: str, key: str, value: str) -> Iterator[Finding]:
     """Yields the findings about a guest's setting, if that is a network card."""
     bridge = re.search(r"bridge=([^,]+)", value) if re.fullmatch(r"net\d+", key) else None
-    if bridge and re.search(
-        rf"(?m)^vnet:\s*{re.escape(bridge[1])}\s*$", server.text("etc/pve/sdn/vnets.cfg")
-    ):
-        yield WONT_START, f"{guest}: {key}: Kvorum has no SDN; create a bridge named {bridge[1]}"
+    vnet = sdn_entries(server, "vnets").get(bridge[1]) if bridge else None
+    zone = sdn_entries(server, "zones").get(vnet.options.get("zone", "")) if vnet else None
+    if vnet and zone and (lack := lack_of(zone)):
+        yield WONT_START, f"{guest}: {key}: vnet '{vnet.id}' has no effect, because Kvorum has no {lack}"
+
+
+def sdn_entries(server: Server, name: str) -> dict[str, Section]:
+    """Returns the entries of a file in /etc/pve/sdn, by id."""
+    return parse_sections(server.text(f"etc/pve/sdn/{name}.cfg"))
+
+
+def lack_of(zone: Section) -> str:
+    """Returns what Kvorum lacks for a zone, or ""."""
+    if zone.type in OTHER_ZONES:
+        return f"{OTHER_ZONES[zone.type]} zones"
+    return "fabrics" if "fabric" in zone.options else ""
+
+
+def check_sdn(server: Server) -> Iterator[Finding]:
+    """Yields the findings about zones and vnets."""
+    for zone in sdn_entries(server, "zones").values():
+        if lack := lack_of(zone):
+            yield (
+                WONT_START,
+                f"SDN zone '{zone.id}': Kvorum has no {lack}; use a VLAN zone, or VXLAN with peers",
+            )
+        elif zone.options.get("ipam", "pve") != "pve":
+            yield WONT_START, f"SDN zone '{zone.id}': Kvorum has no outside IPAM; set 'ipam' to pve"
+        elif "dns" in zone.options or "reversedns" in zone.options:
+            yield DIFFERS, f"SDN zone '{zone.id}': Kvorum updates no outside DNS server"
+    for name in server.files:
+        if re.fullmatch(r"etc/pve/sdn/firewall/[^/]+\.fw", name) and server.text(name).strip():
+            yield DIFFERS, f"/{name}: the rules of a whole vnet have no effect; give them to its guests"
+    if sdn_entries(server, "vnets"):
+        yield DIFFERS, "Kvorum makes the vnets' interfaces itself; don't copy /etc/network/interfaces.d/sdn"
 
 
 def check_container(server: Server, vmid: int, text: str) -> Iterator[Finding]:
@@ -485,15 +523,11 @@ def check_storages(server: Server) -> Iterator[Finding]:
 
 def check_others(server: Server) -> Iterator[Finding]:
     """Yields the findings about the firewall, the network and the cluster."""
-    for name in server.files:
-        is_rules = re.fullmatch(r"etc/pve/(firewall/[^/]+|nodes/[^/]+/host)\.fw", name)
-        if is_rules and re.search(r"(?m)^[^#|]*\+sdn/", server.text(name)):
-            yield WONT_START, f"/{name}: Kvorum has no SDN, so rules with its IP sets are errors"
+    yield from check_sdn(server)
     if re.search(r"(?mi)^\s*enable:\s*[1-9]", server.text("etc/pve/firewall/cluster.fw")):
         yield DIFFERS, "the firewall's rules move along, but stay off until you confirm them"
     features = (
         ("etc/network/interfaces", r"(?m)^\s*ovs_type", "Open vSwitch; use Linux bridges"),
-        ("etc/pve/sdn/zones.cfg", r"\w", "SDN; use bridges and VLANs"),
         ("etc/pve/priv/tfa.cfg", r'"(webauthn|u2f|yubico|recovery)"\s*:\s*[\[{]\s*[{"]', _KEYS_ANEW),
     )
     for name, pattern, feature in features:

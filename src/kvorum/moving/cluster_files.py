@@ -3,6 +3,15 @@
 from kvorum.moving import hold, provenance
 from kvorum.store.cluster_files import ClusterFile
 
+KEPT = {
+    "sdn/controllers.cfg": ("sdn/controllers.cfg", "controllers for EVPN, BGP or IS-IS"),
+    "sdn/fabrics.cfg": ("priv/sdn/fabrics.cfg", "fabrics"),
+    "sdn/ipams.cfg": ("priv/sdn/ipams.cfg", "outside IPAM"),
+    "sdn/dns.cfg": ("priv/sdn/dns.cfg", "updates of outside DNS servers"),
+}
+"""SDN's files that stay without effect: their places here, and what Kvorum lacks. Some may hold keys."""
+VNET_RULES = "sdn/firewall/{name}.fw"
+
 FILES = (
     ClusterFile(
         hold.RECORD,
@@ -11,4 +20,5 @@ FILES = (
     ),
     ClusterFile(hold.ORIGINS),
     ClusterFile(provenance.FILE),
+    *(ClusterFile(path) for path in (*(target for target, _ in KEPT.values()), VNET_RULES)),
 )

@@ -8,6 +8,7 @@ from pathlib import Path
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.features import NETWORKS
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
@@ -25,17 +26,19 @@ from kvorum.interface import (
 )
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.next_start import with_instance_id
-from kvorum.moving import adoption, archive, hold, snippets
+from kvorum.moving import adoption, archive, hold, networks, snippets
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
 from kvorum.moving.plan import Move, Part
 from kvorum.moving.subvolumes import Conversion
 from kvorum.operations.parameters import ContainerPath
 from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.sdn import changes
+from kvorum.sdn.host import Host
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, node_versions
 
 _PATH = "/kvorum/move-in"
 _OWN = "."
@@ -105,18 +108,22 @@ class Convert(ContainerPath):
     )
 
 
-def _start(ctx: Context, edit: Edit, content: Archive, p: Source) -> tuple[Move, dict[str, Saved]]:
+def _start(
+    ctx: Context, edit: Edit, content: Archive, hosts: dict[str, Host], p: Source
+) -> tuple[Move, dict[str, Saved]]:
     old, present = content.node if p.old == _OWN else p.old, ctx.service(Storages).config()
-    move = adoption.start(edit, content, old, present, ctx.service(ClusterFiles))
+    move = adoption.start(edit, content, old, present, ctx.service(ClusterFiles), hosts)
     wanted = snippets.wanted(move, present)
     if wanted:
         move.plan.add(Part.ADOPTED, "snippets, unless they exist", *wanted)
     return move, wanted
 
 
-async def _read(ctx: Context, p: Source) -> Archive:
+async def _read(ctx: Context, p: Source) -> tuple[Archive, dict[str, Host]]:
     check_peers(ctx.store, "A move from Proxmox VE")
-    return await asyncio.to_thread(archive.read, Path(p.archive))
+    content = await asyncio.to_thread(archive.read, Path(p.archive))
+    is_able = not node_versions(ctx.store).missing_feature_message(NETWORKS)
+    return content, await changes.survey(ctx) if is_able and networks.has_vnets(content) else {}
 
 
 @method("POST", f"{_PATH}/plan", permission=RootOnly(), protected=True,
@@ -125,7 +132,7 @@ async def plan(ctx: Context, p: Source) -> str:
     """Show what a move from Proxmox VE would adopt from an archive, and what it would leave out.
     Nothing is changed.
     """
-    move, _ = _start(ctx, Edit(ctx.store), await _read(ctx, p), p)
+    move, _ = _start(ctx, Edit(ctx.store), *await _read(ctx, p), p)
     return "\n".join(adoption.summary(move))
 
 
@@ -136,15 +143,15 @@ async def start(ctx: Context, p: Start) -> Work:
     The guests stay on hold, and no volume changes, until 'pvenode move-in confirm'. What the cluster already
     has is kept, so the call can be repeated.
     """
-    content = await _read(ctx, p)
-    _start(ctx, Edit(ctx.store), content, p)  # a refusal needs no task
+    content, hosts = await _read(ctx, p)
+    _start(ctx, Edit(ctx.store), content, hosts, p)  # a refusal needs no task
     if not p.yes:
         raise ParameterError({"yes": "read the plan with 'pvenode move-in plan', then add --yes"})
 
     async def run(log: TaskLog) -> None:
         store = ctx.store
         move, wanted = await edit_files(
-            store, lambda edit: _start(ctx, edit, content, p), who=ctx.identity.name
+            store, lambda edit: _start(ctx, edit, content, hosts, p), who=ctx.identity.name
         )
         for line in adoption.summary(move):
             log.line(line)

@@ -131,7 +131,6 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
         "110",
         "tank",
         "files",
-        "zones.cfg",
         "migration",
     ):
         assert name in plan[Part.LEFT_OUT]

@@ -15,6 +15,7 @@ from kvorum.container.lxc import raw_lines
 from kvorum.guests.vm_config import VmConfig, options
 from kvorum.moving import before_move
 from kvorum.moving.before_move import BEFORE, DIFFERS, LOST, WONT_START
+from kvorum.network.vnets import config
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.store.tree import MAX_FILE_BYTES
 from kvorum.vm.machine import commandline, substitutes
@@ -104,7 +105,6 @@ def test_it_lists_what_is_lost_and_what_will_not_work(tmp_path: Path) -> None:
         WONT_START: (
             "'ivshmem'", "'arch: aarch64'", "'local:iso/debian.iso'", "VM 104 (edited): 'scsi1: snapshot=on'",
             "type glusterfs", "can't use storage 'files'",
-            "SDN",
         ),
         BEFORE: ("(vm103) is hibernated", "(vm100) is running", "partition manually", "on pve2"),
     }  # fmt: skip
@@ -112,6 +112,19 @@ def test_it_lists_what_is_lost_and_what_will_not_work(tmp_path: Path) -> None:
         text for heading, texts in expected.items() for text in texts if text not in part(report, heading)
     ] == []
     assert not any(text in report for text in ("/mnt", "parallel0", "VM 110", "tank"))
+
+
+def test_it_names_only_the_networks_that_will_not_work(tmp_path: Path) -> None:
+    assert before_move.OTHER_ZONES == config.OTHER_ZONES
+    store = STORE | {
+        "sdn/zones.cfg": "simple: lab\n\nevpn: dc\n\nvxlan: vx\n\tfabric f\n\nvlan: lan\n\tipam netbox\n",
+        "sdn/vnets.cfg": "vnet: good\n\tzone lab\n\nvnet: bad\n\tzone dc\n",
+        "nodes/pve1/qemu-server/102.conf": "net0: virtio,bridge=good\nnet1: virtio,bridge=bad\n",
+    }
+    _, report = run_script(make_tree(tmp_path / "old", store))
+    refused = part(report, WONT_START)
+    assert all(text in refused for text in ("net1: vnet 'bad'", "no EVPN", "no fabrics", "no outside IPAM"))
+    assert "good" not in refused and "'lab'" not in refused and "interfaces.d/sdn" in part(report, DIFFERS)
 
 
 def test_it_names_what_each_container_needs(tmp_path: Path) -> None:

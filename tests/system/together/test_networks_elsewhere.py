@@ -1,0 +1,87 @@
+"""Tests that the firewall and a move from Proxmox VE know the guests' networks, through the API."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from old_server import make_tree, run_script
+from three_nodes import ThreeNodes, until
+
+from kvorum.cli import firewall as command
+from kvorum.cli.failures import CommandFailure
+from kvorum.core.errors import ParameterError
+from kvorum.firewall.loader import Loader
+from kvorum.network.vnets import stored
+
+NETWORKS, FIREWALL = "/kvorum/cluster/networks", "/nodes/n1/qemu/100/firewall"
+RULE = {"type": "in", "action": "ACCEPT", "enable": 1}
+
+
+async def test_the_command_follows_a_packet_through_private_networks(
+    three_nodes: ThreeNodes, monkeypatch
+) -> None:
+    cluster, loop = three_nodes, asyncio.get_running_loop()
+    monkeypatch.setattr(command, "local_node", lambda: "n1")
+    monkeypatch.setattr(
+        command, "_call", lambda *call: asyncio.run_coroutine_threadsafe(cluster.call(*call), loop).result()
+    )
+    for name in ("lab", "other"):
+        await cluster.call("POST", NETWORKS, {"name": name})
+    for vmid, bridge in ((100, "lab"), (101, "lab"), (102, "other"), (103, "vmbr0")):
+        await cluster.create(vmid, net0=f"virtio,bridge={bridge}")
+    await cluster.call("POST", "/kvorum/cluster/forwards", {"port": 8080, "vmid": 100, "to-port": 80})
+
+    async def action(sender: str, to: str, dport: str = "22", **more: str) -> str:
+        text = await asyncio.to_thread(command.simulate, to, dport=dport, **{"from": sender}, **more)
+        return text.rpartition("ACTION: ")[2]
+
+    assert await action("vm100", "vm101") == await action("outside", "vm100", "80") == "ACCEPT"
+    assert await action("vm100", "outside", dest="203.0.113.9") == "ACCEPT"
+    for sender, to in (("vm100", "vm102"), ("vm100", "host"), ("outside", "vm100"), ("vm103", "vm100")):
+        assert await action(sender, to) == "DROP"
+    is_gateway = "lab" in stored.reports(cluster["n1"].store)["n1"].serving
+    assert await action("host", "vm100") == ("ACCEPT" if is_gateway else "DROP")
+    with pytest.raises(CommandFailure, match="give the address of vm103"):
+        await action("vm100", "vm103")
+
+
+async def test_rules_name_the_networks_sets_that_their_author_may_see(three_nodes: ThreeNodes) -> None:
+    cluster, call = three_nodes, three_nodes.call
+    await call("POST", NETWORKS, {"name": "lab"})
+    await cluster.create(100, net0="virtio,bridge=lab")
+    await call("POST", "/access/users", {"userid": "anna@pve"})
+    await call("PUT", "/access/acl", {"path": "/vms/100", "users": "anna@pve", "roles": "PVEVMAdmin"})
+    refs = await call("GET", f"{FIREWALL}/refs", user="anna@pve")
+    assert [row["ref"] for row in refs] == ["+sdn/guest-ipam-100"]
+    for name in ("lab-all", "none-all"):
+        with pytest.raises(ParameterError, match=f"there is no IP set 'sdn/{name}'"):
+            await call("POST", f"{FIREWALL}/rules", {**RULE, "source": f"+sdn/{name}"}, user="anna@pve")
+    await call("POST", f"{FIREWALL}/rules", {**RULE, "source": "+sdn/lab-all"})
+    await call("PUT", f"{FIREWALL}/rules/0", {"comment": "hers to change"}, user="anna@pve")
+
+    await call("POST", "/cluster/firewall/rules", {**RULE, "source": "+sdn/guest-ipam-101"})
+    await call("PUT", "/cluster/firewall/options", {"enable": 1})
+    loader = cluster["n2"].service(Loader)
+    await until(lambda: loader.files)
+    await cluster.create(101, net0="virtio,bridge=lab")
+    await until(lambda: [*map(str, loader.files.cluster.rules[0].source.spans)] == ["10.77.0.101"])
+
+
+async def test_a_move_applies_a_simple_zone(three_nodes: ThreeNodes) -> None:
+    files = {
+        "sdn/zones.cfg": "simple: nat\n\tnodes pve1\n",
+        "sdn/vnets.cfg": "vnet: lab\n\tzone nat\n",
+        "sdn/.running-config": '{"version":1,"zones":{"ids":{"nat":{"type":"simple","nodes":{"pve1":1}}}},'
+        '"vnets":{"ids":{"lab":{"type":"vnet","zone":"nat"}}}}',
+        "nodes/pve1/qemu-server/100.conf": "net0: virtio=BC:24:11:00:00:01,bridge=lab\n",
+    }
+    archive, _ = run_script(make_tree(three_nodes.root / "old", files))
+    await three_nodes.run("POST", "/kvorum/move-in", {"archive": str(archive), "yes": 1})
+    (row,) = await three_nodes.call("GET", NETWORKS)
+    assert (row["name"], row["nodes"], row.get("state"), row["guests"][0]["vmid"]) == (
+        "lab",
+        ["n1"],
+        None,
+        100,
+    )
