@@ -31,6 +31,7 @@ from kvorum.moving import firewall, guests, storages
 from kvorum.moving.archive import Archive
 from kvorum.moving.hold import RECORD, RESTORED, Waiting
 from kvorum.moving.plan import Move, Part, Plan, joined
+from kvorum.network.vnets import forwards
 from kvorum.replication.copies import record as copies
 from kvorum.replication.jobs import config as replication
 from kvorum.settings import members
@@ -51,6 +52,7 @@ STATE = re.compile(
     | ha/(?!(?:resources|groups|rules)\.cfg$).* | firewall/(?:consent|trial\.json) | failures\.jsonl
     | (?:renamed-nodes|removed-nodes|link-change|job-runs|sessions|cluster-update|selftest-report)\.json
     | (?:notification-state|acknowledged-problems)\.json | paused-after-restore
+    | sdn/(?:\.lock|gateways\.json)
     | nodes/[^/]+/(?:(?:pve|former)-ssl\.\w+|[\w/-]+\.json|moved-in|priv/restored|fenced-guests/.*)""",
     re.VERBOSE,
 )
@@ -64,6 +66,7 @@ _PAUSED = {
     ha.RESOURCES: "guests under HA",
     ha.RULES: "HA rules",
 }
+_WAITING = (*_PAUSED, CLUSTER_FILE, forwards.FILE)
 _HEADINGS = {Part.ADOPTED: "Comes back", Part.LATER: "Waits"}
 
 
@@ -96,7 +99,7 @@ def begin(edit: Edit, archive: Archive, name: str, present: StorageConfig, plan:
     for path, data in archive.store.items():
         if STATE.fullmatch(path) or path in own:
             continue
-        waits = path.startswith("nodes/") or path in (*_PAUSED, CLUSTER_FILE) or _OF_ANY_GUEST.fullmatch(path)
+        waits = path.startswith("nodes/") or path in _WAITING or _OF_ANY_GUEST.fullmatch(path)
         if keyring.is_key_file(path) and edit.text(path) not in ("", archive.text(path)):
             keyring.keep(edit, "replaced", edit.text(path))
         edit.write(waiting(path) if waits else path, data)
@@ -112,7 +115,7 @@ def begin(edit: Edit, archive: Archive, name: str, present: StorageConfig, plan:
     plan.add(Part.ADOPTED, f"users ({len(users.users)}) and all other settings, in place of this node's")
     for job in move.sections(scheduler.FILE, scheduler.GUARDS.parse):
         plan.add(Part.ADOPTED, "jobs", job.id)
-    plan.add(Part.LEFT_OUT, "the cluster's own certificates, root's password, and the network's settings")
+    plan.add(Part.LEFT_OUT, "the cluster's own certificates, root's password, and the nodes' own network")
     if any(path.startswith("priv/qdevice/") for path in archive.store):
         plan.add(Part.LEFT_OUT, "the QDevice; set it up again when the nodes have joined")
     if archive.text(ha.FENCING).strip():
@@ -259,8 +262,18 @@ def arrive(edit: Edit, with_disks: Collection[int] = (), *, unconverted: bool = 
         edit.delete(waiting(record.guests[vmid].path))
     if here:
         _return_rights(edit, here)
+        _return_forwards(edit, here)
         rest = {vmid: guest for vmid, guest in record.guests.items() if vmid not in here}
         records.write(edit, msgspec.structs.replace(record, guests=rest))
+
+
+def _return_forwards(edit: Edit, vmids: set[int]) -> None:
+    """A forward waits for its guest, because it would open a port of a new guest with that id."""
+    move = Move(edit, Archive("", 0, {}, {}), "", {})
+    taken = {section.id for section in forwards.parse_file(edit.text(forwards.FILE)).sections}
+    for section in forwards.parse_file(edit.text(waiting(forwards.FILE))).sections:
+        if section.id not in taken and section.options.get("guest", "").lstrip("0") in map(str, vmids):
+            move.append(forwards.FILE, section)
 
 
 def _return_rights(edit: Edit, vmids: set[int]) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import vnet_samples
 from memory_store import MemoryStore
 
 from kvorum.access import read_users
@@ -21,6 +22,7 @@ from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.vm_config import VmConfig
 from kvorum.moving.archive import Archive
+from kvorum.network.vnets import config, stored
 from kvorum.replication.jobs.config import jobs
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.settings import adoption, keys, members, record, saving, shelves, ways
@@ -53,6 +55,11 @@ FORMER = {
     "ha/rules.cfg": "node-affinity: near\n\tresources vm:100,vm:101\n\tnodes n1:2,n2\n",
     "ha/fence.cfg": "ipmilan: bmc\n\tnode n1\n",
     "ha/manager_status": "{}",
+    "sdn/.running-config": config.encode_running(vnet_samples.entries(), 9),
+    "sdn/pve-ipam-state.json": '{"zones": {}}',
+    "sdn/forwards.cfg": "forward: tcp-80\n\tguest 100\n\nforward: tcp-81\n\tguest 101\n",
+    "sdn/gateways.json": '{"lab": {"node": "n2", "term": 3}}',
+    "sdn/.lock": "token\n",
 }
 
 
@@ -84,6 +91,15 @@ async def test_settings_come_back_as_they_were_but_no_state_and_nothing_that_act
     assert now["nodes/n1/qemu-server/100.conf"] == "onboot: 1\n" and sorted(store.guests()) == ["100", "101"]
     assert read_users(store).pools["web"].vms == {100, 101} and len(read_users(store).grants) == 1
     assert restore_marker.is_paused(store)
+
+
+async def test_networks_come_back_unlocked_and_a_forward_waits_for_its_guest() -> None:
+    now = texts(store := await restored(100))
+    assert all(now[path] == FORMER[path] for path in (config.RUNNING, "sdn/pve-ipam-state.json"))
+    assert not now.keys() & {"sdn/.lock", "sdn/gateways.json"}
+    assert [each.vmid for each in stored.forwards(store)] == [100]
+    await edit_files(store, partial(adoption.arrive, with_disks=[101]), who="")
+    assert texts(store)["sdn/forwards.cfg"] == FORMER["sdn/forwards.cfg"]
 
 
 async def test_the_record_of_copies_says_which_node_had_the_disks() -> None:
