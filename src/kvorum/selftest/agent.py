@@ -22,6 +22,7 @@ from kvorum.interface import Context
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network import kernel
 from kvorum.network.host import NetworkHost
+from kvorum.network.vnets import stored
 from kvorum.node.network_problems import is_blocked
 from kvorum.node.services import ServiceControl
 from kvorum.protection.setup.steps import Steps, Taken
@@ -124,7 +125,8 @@ class Agent:
         )
 
     async def _bridges(self) -> dict[str, Bridge]:
-        bridges = wire.bridges(await asyncio.to_thread(kernel.read))
+        links = await asyncio.to_thread(kernel.read)
+        bridges = wire.bridges(links) | wire.vnets(links, stored.applied(self._store), self._store.node)
         rules = await self._ctx.service(NetworkHost).bridged_rules() if bridges else {}
         return {
             name: replace(bridge, is_blocked=any(is_blocked(name, text) for text in rules.values()))

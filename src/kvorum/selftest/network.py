@@ -65,7 +65,11 @@ def judge(nodes: Mapping[str, Node], outcomes: Mapping[Probe, Outcome]) -> Itera
         yield _sizes(Place("packets", name), {p: outcome for p, outcome in own.items() if p.kind == "udp"})
         for bridge in sorted({bridge for each in nodes.values() for bridge in each.bridges}):
             frames = {p: outcome for p, outcome in own.items() if (p.kind, p.via) == ("frame", bridge)}
-            yield _bridge(Place("bridge", name, bridge), nodes, frames)
+            same = {other: each.bridges[bridge] for other, each in nodes.items() if bridge in each.bridges}
+            if not any(each.zone_type for each in same.values()):
+                yield _bridge(Place("bridge", name, bridge), same, frames)
+            elif name in same:  # a zone may be meant for only some nodes
+                yield _vnet(Place("bridge", name, bridge), same, frames)
 
 
 def _ports(place: Place, node: Node, outcomes: Mapping[Probe, Outcome]) -> list[Row]:
@@ -89,10 +93,21 @@ def _sizes(place: Place, outcomes: Mapping[Probe, Outcome]) -> Row:
     return place.row("small-mtu" if lost else "arrived", *(p.sender for p in lost or full), bytes=sizes)
 
 
-def _bridge(place: Place, nodes: Mapping[str, Node], outcomes: Mapping[Probe, Outcome]) -> Row:
-    same = {
-        name: node.bridges[place.subject] for name, node in nodes.items() if place.subject in node.bridges
-    }
+def _vnet(place: Place, same: Mapping[str, Bridge], outcomes: Mapping[Probe, Outcome]) -> Row:
+    own = same[place.node]
+    if own.is_blocked:
+        return place.row("blocked")
+    if not own.mac or (len(same) > 1 and not own.has_signal):
+        return place.row("network-down")
+    if silent := [p.sender for p, outcome in outcomes.items() if not (p.is_full or outcome.has_arrived)]:
+        if own.zone_type == "vlan":
+            return place.row("vlan-closed", *silent)
+        return place.row("tunnel-closed", *silent, ports=f"UDP {own.udp_port}")
+    row = _sizes(place, outcomes)
+    return place.row("network-mtu", *row.nodes, **row.values) if row.code == "small-mtu" else row
+
+
+def _bridge(place: Place, same: Mapping[str, Bridge], outcomes: Mapping[Probe, Outcome]) -> Row:
     if place.node not in same:
         return place.row("no-bridge")
     if same[place.node].is_blocked:

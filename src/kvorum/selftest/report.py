@@ -51,6 +51,11 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "unconnected": "the bridge has no port with a signal; check its card and cable",
         "blocked": "iptables drops the guests' packets; the list of problems has the remedy",
         "unreached": "no untagged frame arrives from {nodes}; check the cables and the switch",
+        "network-down": "the node has not set up this network; the list of problems says why",
+        "tunnel-closed": "no frame arrives from {nodes}; open {ports} between the nodes, and check the "
+        "zone's peers",
+        "vlan-closed": "no frame arrives from {nodes}; let the switch and the zone's bridge pass this VLAN",
+        "network-mtu": "{bytes} bytes don't arrive from {nodes}; lower the network's MTU or raise the link's",
         "late": "the watchdog is late: the node still ran {margin} s after the takeover, so a guest can run "
         "twice; run 'ha-manager watchdog-test' there ({watchdog})",
         "failover-lost": "ran on {nodes} after {seconds} s, but lost {lost} of {count} flushed writes",

@@ -18,6 +18,9 @@ class Bridge(msgspec.Struct, frozen=True):
     vlan_aware: bool = False
     is_blocked: bool = False
     """Whether iptables drops the guests' packets. A probe can't show that, since it is not forwarded."""
+    zone_type: str = ""
+    """``vlan`` or ``vxlan`` for a vnet. It has no ``mac`` if the node should have it, but does not."""
+    udp_port: int = 0
 
 
 class Facts(msgspec.Struct, frozen=True):

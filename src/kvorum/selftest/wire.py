@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core import clock
 from kvorum.network import kernel
+from kvorum.network.vnets.model import Networks
 from kvorum.problems.checks.ports import accepts
 from kvorum.selftest.steps import Bridge, Probe
 
@@ -33,10 +34,22 @@ def bridges(links: list[kernel.Link]) -> dict[str, Bridge]:
     """Returns the bridges for guests. Other programs' internal bridges, such as Docker's, are left out."""
     own = [x for x in links if not (kernel.is_guest_interface(x.name) or x.name.startswith(_FOREIGN_PORTS))]
     found = {}
-    for link in (each for each in own if each.kind == "bridge"):
+    for link in (each for each in own if each.kind == "bridge" and not each.is_vnet):
         signals = [link.up and port.carrier for port in own if port.master == link.index]
         if signals or link.name.startswith("vmbr"):
             found[link.name] = Bridge(link.mac, bool(signals), any(signals), link.vlan_aware)
+    return found
+
+
+def vnets(links: list[kernel.Link], networks: Networks, node: str) -> dict[str, Bridge]:
+    """Returns the node's vnets that should reach other nodes. Those of a simple zone end at the node."""
+    found = {}
+    for name, vnet in networks.vnets.items():
+        if vnet.is_on(node) and vnet.type != "simple":
+            link = next((each for each in links if each.name == name and each.is_vnet), None)
+            signals = [link.up and x.carrier for x in links if link and x.is_vnet and x.master == link.index]
+            mac = link.mac if link else ""
+            found[name] = Bridge(mac, bool(signals), any(signals), zone_type=vnet.type, udp_port=vnet.port)
     return found
 
 

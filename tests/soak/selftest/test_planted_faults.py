@@ -154,3 +154,15 @@ def test_a_killed_daemon_leaves_nothing_behind(site: Site, line: str) -> None:
         command.until(line)
         site.cluster.run_ok(site.nodes[0], "systemctl", "kill", "--kill-whom=main", "-s", "KILL", "pvedaemon")
     assert [row["code"] for row in site.rows().of("clean-up")] == ["interrupted"]
+
+
+def test_a_private_networks_closed_port_and_small_mtu_are_named(site: Site) -> None:
+    def codes(rule: str) -> dict[str, str]:
+        chain = "chain i { type filter hook input priority -20; " + rule + "; }"
+        with planted(site, f"nft 'table inet planted {{ {chain}; }}'", "nft delete table inet planted"):
+            return {row["node"]: row["code"] for row in site.test().of("bridge") if row["subject"] == "lab"}
+
+    with planted(site, "pvecm network create lab", "pvecm network remove lab"):
+        assert codes("counter") == dict.fromkeys(site.nodes, "arrived")
+        assert codes("udp dport 4789 drop")[site.nodes[-1]] == "tunnel-closed"
+        assert codes("udp dport 4789 meta length > 1400 drop")[site.nodes[-1]] == "network-mtu"

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+import vnet_samples
+from memory_store import MemoryStore
 
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.selftest_question import confirmation
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
+from kvorum.core.own_interfaces import VNET_GROUP
 from kvorum.network.kernel import Link
 from kvorum.selftest import failure, guest, network, obstacles, report, task, wire
 from kvorum.selftest.agent import Agent
@@ -58,7 +62,9 @@ async def test_a_bridge_fails_if_iptables_drops_its_packets(monkeypatch: pytest.
     host = Mock(bridged_rules=AsyncMock(return_value=rules))
     monkeypatch.setattr("kvorum.network.kernel.read", list)
     monkeypatch.setattr(wire, "bridges", lambda links: {"vmbr0": CONNECTED, "vmbr1": CONNECTED})
-    blocked, allowed = (await Agent(Mock(service=lambda kind: host), Mock())._bridges()).values()
+    blocked, allowed = (
+        await Agent(Mock(service=lambda kind: host, store=MemoryStore()), Mock())._bridges()
+    ).values()
     assert findings(lambda p: False, blocked, allowed) == {("bridge", "a", "blocked")}
     assert ("bridge", "a", "blocked") in findings(lambda p: False, blocked)
     assert report.CODES["blocked"][0] == "failed"
@@ -69,6 +75,32 @@ def test_a_network_that_proves_nothing_neither_passes_nor_fails() -> None:
     for code, bridges in {"alone": [CONNECTED], "internal": [LOOSE] * 2, "only-tagged": [trunk] * 2}.items():
         assert {found for _, _, found in findings(lambda p: p.kind == "frame", *bridges)} == {code}
         assert report.CODES[code][0] == "not-tested"
+
+
+def test_a_vnet_names_its_closed_port_its_vlan_and_its_mtu() -> None:
+    vxlan, vlan = (Bridge(CONNECTED.mac, True, True, zone_type=t, udp_port=4789) for t in ("vxlan", "vlan"))
+    for bridge, drops, code in (
+        (vxlan, lambda p: (p.kind, p.receiver) == ("frame", "b"), "tunnel-closed"),
+        (vlan, lambda p: (p.kind, p.receiver) == ("frame", "b"), "vlan-closed"),
+        (vxlan, lambda p: (p.kind, p.receiver, p.is_full) == ("frame", "b", True), "network-mtu"),
+    ):
+        assert findings(drops, bridge, bridge) == {("bridge", "b", code)}
+    missing = Bridge("", False, False, zone_type="vxlan")
+    assert findings(lambda p: False, vxlan, vxlan, missing) == {("bridge", "c", "network-down")}
+    alone = Bridge(CONNECTED.mac, False, False, zone_type="vxlan")
+    assert {code for _, _, code in findings(lambda p: False, alone)} == {"alone"}
+
+
+def test_only_vnets_that_span_nodes_are_probed() -> None:
+    text = "vnet: lab\n\tzone lab\n\ttag 7\n\nvnet: vmbr9\n\tzone nat\n\nvnet: vnet0\n\tzone lan\n\ttag 8\n"
+    own = partial(Link, group=VNET_GROUP, carrier=True)
+    links = [own(1, "lab", "bridge"), own(2, "vxlan_lab", master=1), own(3, "vmbr9", "bridge")]
+    links += [own(4, "vnet0", "bridge"), own(5, "veth0p77", master=4)]
+    found = wire.bridges(links) | wire.vnets(links, vnet_samples.networks(vnets=text), "n1")
+    assert {name: (each.zone_type, each.has_signal) for name, each in found.items()} == {
+        "lab": ("vxlan", True),
+        "vnet0": ("vlan", True),
+    }
 
 
 def test_guests_ports_and_dockers_bridge_do_not_count() -> None:

@@ -111,6 +111,13 @@ const DE_DETAILS: Record<string, string> = {
   unconnected: "die Bridge hat keinen Port mit Link; prüfen Sie Karte und Kabel",
   blocked: "iptables verwirft die Pakete der Gäste; die Abhilfe steht in der Liste der Probleme",
   unreached: "von {nodes} kommt kein Frame ohne VLAN-Tag an; prüfen Sie Kabel und Switch",
+  "network-down": "der Knoten hat dieses Netzwerk nicht eingerichtet; den Grund nennt die Liste der Probleme",
+  "tunnel-closed":
+    "von {nodes} kommt kein Frame an; öffnen Sie {ports} zwischen den Knoten und prüfen Sie die Peers der Zone",
+  "vlan-closed":
+    "von {nodes} kommt kein Frame an; lassen Sie dieses VLAN am Switch und an der Bridge der Zone durch",
+  "network-mtu":
+    "{bytes} Bytes kommen von {nodes} nicht an; senken Sie die MTU des Netzwerks oder erhöhen Sie die des Links",
   late: "der Watchdog kommt zu spät: Der Knoten lief noch {margin} s nach der Übernahme, ein Gast kann also doppelt laufen; führen Sie dort „ha-manager watchdog-test“ aus ({watchdog})",
   "failover-lost":
     "lief nach {seconds} s auf {nodes}, verlor aber {lost} von {count} bestätigten Schreibzugriffen",
