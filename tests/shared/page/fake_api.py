@@ -21,6 +21,7 @@ import fake_firewall
 import fake_ha
 import fake_launch
 import fake_metrics
+import fake_networks
 import fake_node
 import fake_notifications
 import fake_operations
@@ -219,6 +220,7 @@ def application(world: World) -> web.Application:
     fake_launch.add_routes(app, api)
     fake_firewall.add_routes(app, api)
     fake_metrics.add_routes(app, api)
+    fake_networks.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)
     fake_operations.add_routes(app, api)

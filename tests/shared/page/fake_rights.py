@@ -17,7 +17,7 @@ _GUEST = (
 )
 _SYSTEM = "Sys.Audit Sys.Console Sys.Modify Sys.PowerMgmt Datastore.Audit Datastore.AllocateSpace "
 _SYSTEM += "Datastore.Allocate Datastore.AllocateTemplate Sys.AccessNetwork Realm.AllocateUser User.Modify"
-_SYSTEM += " Mapping.Audit Mapping.Modify Pool.Audit Pool.Allocate"
+_SYSTEM += " Mapping.Audit Mapping.Modify Pool.Audit Pool.Allocate SDN.Audit SDN.Use SDN.Allocate"
 EVERYTHING: Granted = {"/": dict.fromkeys([*(f"VM.{name}" for name in _GUEST.split()), *_SYSTEM.split()], 1)}
 AUDITOR: Granted = {"/": {"Sys.Audit": 1, "VM.Audit": 1, "Datastore.Audit": 1, "Mapping.Audit": 1}}
 VM_USER = ("VM.Audit", "VM.Backup", "VM.Console", "VM.PowerMgmt", "VM.Config.CDROM", "VM.Config.Cloudinit")

@@ -42,6 +42,8 @@ DIALOGS = (
     ("#/guest/100/replication", "Add"),
     ("#/datacenter/backups", "Add"),
     ("#/datacenter/ha", "Add"),
+    ("#/datacenter/networks", "Create network"),
+    ("#/datacenter/networks", "Forward a port"),
     ("#/guest/100/firewall", "Add"),
     ("#/datacenter/cluster", "Join Information"),
     ("#/node/pve", "Reboot"),
@@ -94,7 +96,7 @@ def test_every_view(audit: Audit) -> None:
         audit.check(view, "#main" if views else "html")
         views.append(view)
     assert {"#/datacenter/certificates", "#/node/pve/network", "#/guest/100/timeline"} <= set(views)
-    assert {"#/guest/130/resources", "#/guest/130/network"} <= set(views)
+    assert {"#/guest/130/resources", "#/guest/130/network", "#/datacenter/networks"} <= set(views)
 
 
 def test_the_main_dialogs_and_the_frame_during_a_failure(audit: Audit, server: Any) -> None:

@@ -15,7 +15,7 @@ from playwright.sync_api import Page, Route, expect
 
 def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
     sections = page.get_by_role("navigation", name="Sections")
-    names = ["VMs and containers", "Nodes", "Storage", "Protection", "Activity"]
+    names = ["VMs and containers", "Nodes", "Storage", "Networks", "Protection", "Activity"]
     names += ["Users and rights", "Settings"]
     expect(sections.get_by_role("link")).to_have_text(["Overview", *names])
     for name in names:

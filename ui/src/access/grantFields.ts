@@ -1,6 +1,7 @@
 /** The fields that choose a path and a role. The dialogs for permissions and for new tokens share them. */
 
 import { useRoles } from "../api/access";
+import { useNetworks } from "../api/networks";
 import { usePools } from "../api/pools";
 import { useRights } from "../api/rights";
 import { useAdminText } from "../i18n/admin";
@@ -16,11 +17,13 @@ export function usePathNames({ guests, nodes }: Cluster): ReadonlyMap<string, st
   const t = useText();
   const a = useAdminText();
   const pools = usePools().data ?? [];
+  const networks = useNetworks().data ?? [];
   const storages = nodes.flatMap((node) => node.storages);
   return new Map([
     ...Object.entries(a.grants.paths),
     ...pools.map(({ poolid }) => [`/pool/${poolid}`, `${t.pools.pool} ${poolid}`] as const),
     ...storages.map(({ name }) => [`/storage/${name}`, `${t.column.storage} ${name}`] as const),
+    ...networks.map(({ zone, name }) => [`/sdn/zones/${zone}/${name}`, `${t.tab.network} ${name}`] as const),
     ...nodes.map(({ name }) => [`/nodes/${name}`, `${t.node} ${name}`] as const),
     ...guests.map(
       (guest) => [`/vms/${guest.vmid}`, `${t.guestTypes[guest.type]} ${labelOf(guest)}`] as const,

@@ -111,8 +111,11 @@ describe("the data that a change makes stale", () => {
         ["guest", 100],
         ["migrate", 100],
         ["cloudinit", 100],
+        ["networks"],
       ],
     ],
+    ["a new gateway", { name: "store", data: { path: "sdn/gateways.json" } }, [["networks"]]],
+    ["a new network", { name: "store", data: { path: "sdn/.running-config" } }, [["networks"], ["bridges"]]],
     [
       "a new state under HA",
       resource(vm(100, { hastate: "started" })),

@@ -85,6 +85,7 @@ const CLUSTER_KEYS: KeyPrefix[] = [
   ["problems"],
   ["ha"],
   ["verdicts"],
+  ["networks"],
 ];
 /** The data that may be outdated when a task ends. */
 const TASK_KEYS: KeyPrefix[] = [
@@ -144,10 +145,12 @@ export function staleKeys(
 
 function staleByFile(path: string): KeyPrefix[] {
   const vmid = GUEST_FILE.exec(path)?.[1];
-  if (vmid !== undefined) return GUEST_KEYS.map((prefix) => [prefix, Number(vmid)]);
+  if (vmid !== undefined) return [...GUEST_KEYS.map((prefix) => [prefix, Number(vmid)]), ["networks"]];
   const node = CERTIFICATE_FILE.exec(path)?.[1];
   if (node !== undefined) return [["certificate", node], ["join"]];
   if (path.endsWith(".fw") || path.startsWith("firewall/")) return [["firewall"]];
+  if (path === "sdn/.running-config") return [["networks"], ["bridges"]];
+  if (path.startsWith("sdn/")) return [["networks"]];
   if (path.startsWith("selftest")) return [["selftest"]];
   if (path.startsWith("ha/")) return [["ha"]];
   return KEYS_BY_FILE.get(path) ?? [];

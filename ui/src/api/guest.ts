@@ -75,6 +75,7 @@ export function useFiles(node: string, storages: readonly string[], content: "is
 export const useBridges = (node: string) =>
   useLive(["bridges", node], `${nodePath(node)}/network`, {
     missing: [],
+    parameters: { type: "any_bridge" },
   });
 
 export const useCpuModels = (node: string) =>

@@ -120,7 +120,7 @@ function useFormFields(cluster: Cluster, node: string, template: (value?: string
   const t = useText();
   const { create: c } = useContainerText();
   const may = useRights();
-  const { fields: shared, proposed, formatOn } = useFields(node);
+  const { fields: shared, proposed, formatOn, isPrivate } = useFields(node);
   const nodes = cluster.nodes.filter(({ state }) => state !== "offline").map(({ name }) => name);
   const pools = (usePools().data ?? [])
     .map(({ poolid }) => poolid)
@@ -149,7 +149,7 @@ function useFormFields(cluster: Cluster, node: string, template: (value?: string
     { name: "ssh-public-keys", label: c.keys, kind: "file", hint: c.keysHint, ...rare },
     { name: "vmid", label: c.id, kind: "whole", isRequired: true, ...half, ...rare },
     { ...shared.swap, ...rare },
-    shared.tag,
+    !isPrivate(bridge) && shared.tag,
     pools.length > 0 && {
       name: "pool",
       label: t.pools.pool,

@@ -39,9 +39,21 @@ interface FrameProps extends Props {
   /** The settings that the dialog changes. */
   names: string[];
   toSettings: (values: Values) => Settings;
+  onEdit?: (name: string, value: string) => void;
 }
 
-function Frame({ guest, config, form, editedKey, initial, fields, names, toSettings, onClose }: FrameProps) {
+function Frame({
+  guest,
+  config,
+  form,
+  editedKey,
+  initial,
+  fields,
+  names,
+  toSettings,
+  onEdit,
+  onClose,
+}: FrameProps) {
   const t = useText();
   const name = formName(form, t, useContainerText());
   const title = editedKey === undefined ? t.hardware.addOf(name) : t.hardware.editOf(name);
@@ -57,6 +69,7 @@ function Frame({ guest, config, form, editedKey, initial, fields, names, toSetti
       initial={initial}
       fields={fields}
       save={save}
+      onEdit={onEdit}
       onClose={onClose}
     >
       <Edited settings={config} names={names} />
@@ -194,8 +207,11 @@ function HostDevice(props: Props) {
 function Card(props: Props) {
   const t = useText();
   const { fields: f } = useContainerText();
-  const { fields, proposed } = useFields(props.guest.node);
+  const { fields, proposed, isPrivate } = useFields(props.guest.node);
   const { key, before, toSettings } = useSetting(props, "net", "");
+  const [chosen, setChosen] = useState(before.bridge);
+  // A card's old address does not fit the private network to which it moves.
+  const present = chosen !== before.bridge && isPrivate(chosen) ? { ...before, ip: "dhcp" } : before;
   const cards = Object.entries(props.config).flatMap(([name, value]) =>
     /^net\d/.test(name) ? [readProperties(value, "")] : [],
   );
@@ -213,8 +229,9 @@ function Card(props: Props) {
   return (
     <Frame
       {...props}
-      initial={props.editedKey === undefined ? fresh : before}
-      fields={({ ip, ip6 }) => [
+      initial={props.editedKey === undefined ? fresh : present}
+      onEdit={(name, value) => name === "bridge" && setChosen(value)}
+      fields={({ bridge, ip, ip6 }) => [
         { name: "name", label: f.cardName, isRequired: true, ...half },
         fields.bridge,
         fields.ip,
@@ -222,7 +239,7 @@ function Card(props: Props) {
         { name: "ip6", label: f.ip6, hint: f.ip6Hint, ...half },
         { name: "gw6", label: f.gw6, isDisabled: !isStatic(ip6), ...half },
         { name: "firewall", label: t.tab.firewall, kind: "check", hint: t.hardware.firewallHint },
-        fields.tag,
+        !isPrivate(bridge) && fields.tag,
         { name: "rate", label: t.hardware.rate, unit: "MB/s", isRare: true, ...half },
         { name: "hwaddr", label: t.hardware.mac, placeholder: t.hardware.macMade, isRare: true },
         { name: "link_down", label: t.hardware.cableOut, kind: "check", isRare: true },
@@ -233,6 +250,7 @@ function Card(props: Props) {
           ...values,
           ...(!isStatic(values.ip) && { gw: "" }),
           ...(!isStatic(values.ip6) && { gw6: "" }),
+          ...(isPrivate(values.bridge) && { tag: "" }),
           ...(managed && { "host-managed": "1" }),
           firewall: flag(values.firewall),
           link_down: flag(values.link_down),

@@ -1,12 +1,12 @@
 /** The fields that the dialogs for a new container and for its devices share. */
 
-import { useBridges, useStorages } from "../api/guest";
+import { useStorages } from "../api/guest";
 import { useDefaultFormat } from "../hardware/defaultFormat";
-import { bridgesOf, storagesFor } from "../hardware/disk";
+import { storagesFor } from "../hardware/disk";
 import { useContainerText } from "../i18n/containers";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
-import { plain } from "../shell/fields";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import type { FieldSpec } from "../shell/FormDialog";
 
 /** Returns the fields by their names, the storage and bridge to propose, and the formats of new volumes. */
@@ -16,9 +16,7 @@ export function useFields(node: string) {
   const answer = useStorages(node);
   const { formatOn, isKnown } = useDefaultFormat(node);
   const storages = storagesFor(isKnown ? answer.data : undefined, "rootdir");
-  const bridges = bridgesOf(useBridges(node).data)
-    .map(({ iface }) => iface)
-    .sort();
+  const bridges = useBridgeChoice(node);
   const half = { isHalf: true };
   const fields = {
     storage: {
@@ -42,7 +40,7 @@ export function useFields(node: string) {
       name: "bridge",
       label: t.hardware.bridge,
       kind: "select",
-      options: [...plain(bridges), { value: "", label: noBridge }],
+      options: [...bridges.options, { value: "", label: noBridge }],
       ...half,
     },
     ip: { name: "ip", label: f.ip, hint: f.ipHint, ...half },
@@ -51,5 +49,6 @@ export function useFields(node: string) {
   } satisfies Record<string, FieldSpec>;
   // A storage for disks alone is usually the one that is meant for guests.
   const usual = storages.find(({ content }) => !/iso|vztmpl|backup/.test(content)) ?? storages[0];
-  return { fields, formatOn, proposed: { storage: usual?.storage ?? "", bridge: bridges[0] ?? "" } };
+  const proposed = { storage: usual?.storage ?? "", bridge: bridges.first ?? "" };
+  return { fields, formatOn, proposed, isPrivate: bridges.isPrivate };
 }

@@ -11,6 +11,7 @@ import { DEFAULT_DISK, diskValue, isDiskImage } from "../hardware/disk";
 import { cdValue } from "../hardware/drives";
 import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import { systemNames } from "../options/systems";
 import { CheckField } from "../shell/fields";
 import { DialogFailure, hasUnparsableField, useAttempt } from "../shell/form";
@@ -56,7 +57,8 @@ export default function CreateWizard({
   const { follow } = useTaskFocus();
   const [step, setStep] = useState<Step>("general");
   const [start, setStart] = useState(false);
-  const [draft, setDraft] = useState<Draft>(() => initialDraft(node, source));
+  const [entered, setDraft] = useState<Draft>(() => initialDraft(node, source));
+  const draft = useProposedBridge(entered);
   const { errors, attempt, failure, working } = useAttempt(...PARAMETERS);
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
@@ -184,6 +186,16 @@ export default function CreateWizard({
   );
 }
 
+const USUAL_NIC = { ...DEFAULT_NIC, options: { bridge: "vmbr0" } };
+
+/** Connects the untouched card to another bridge or a network, if the node has no vmbr0. */
+function useProposedBridge(draft: Draft): Draft {
+  const { options, first } = useBridgeChoice(draft.node);
+  const hasUsual = options.some(({ value }) => value === USUAL_NIC.options.bridge);
+  if (draft.nic !== USUAL_NIC || hasUsual || first === undefined) return draft;
+  return { ...draft, nic: { ...USUAL_NIC, options: { bridge: first } } };
+}
+
 function initialDraft(node: string, source = ""): Draft {
   const isDisk = isDiskImage(source);
   return {
@@ -200,6 +212,6 @@ function initialDraft(node: string, source = ""): Draft {
     cpu: { sockets: "1", cores: "2", type: "", limit: "" },
     memory: "2048",
     balloon: "",
-    nic: { ...DEFAULT_NIC, options: { bridge: "vmbr0" } },
+    nic: USUAL_NIC,
   };
 }

@@ -2,18 +2,21 @@
 
 import { useRef, useState } from "react";
 import { Alert, Button, ClipboardCopy } from "@patternfly/react-core";
-import { useBridges, useStorages } from "../api/guest";
+import { useStorages } from "../api/guest";
 import { launchVm, useLaunches, useVmImages } from "../api/launch";
+import { useNetworks } from "../api/networks";
 import { usePools } from "../api/pools";
 import { useRights } from "../api/rights";
 import { useTaskReport } from "../api/taskStream";
 import { printKeys } from "../cloudinit/model";
 import { ReadFailure } from "../errors/Failure";
 import { useSentence } from "../errors/sentences";
-import { bridgesOf, storagesFor } from "../hardware/disk";
+import { storagesFor } from "../hardware/disk";
 import { useLaunchText } from "../i18n/launch";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { isPrivate } from "../networks/model";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import { Dialog } from "../shell/Dialog";
 import { plain } from "../shell/fields";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
@@ -90,7 +93,7 @@ function useLaunchFields(cluster: Cluster, node: string) {
     value: storage,
     label: avail === undefined ? storage : t.hardware.withRoom(storage, bytes(avail, language)),
   }));
-  const bridges = bridgesOf(useBridges(node).data).map(({ iface }) => iface);
+  const bridges = useBridgeChoice(node);
   const nodes = cluster.nodes.filter(({ state }) => state !== "offline").map(({ name }) => name);
   const pools = (usePools().data ?? [])
     .map(({ poolid }) => poolid)
@@ -133,7 +136,7 @@ function useLaunchFields(cluster: Cluster, node: string) {
       hasLogin && { name: "ciuser", label: l.user, placeholder: image?.user, ...rare },
       hasLogin && { name: "cipassword", label: l.password, kind: "secret", ...rare },
       { name: "storage", label: t.hardware.storage, kind: "select", options: storages, ...rare },
-      { name: "bridge", label: t.hardware.bridge, kind: "select", options: plain(bridges.sort()), ...rare },
+      { name: "bridge", label: t.hardware.bridge, kind: "select", options: bridges.options, ...rare },
       hasLogin && { name: "ipconfig0", label: l.ip, hint: l.ipHint, ...rare },
       hasLogin && { name: "gw", label: l.gateway, isDisabled: !values.ipconfig0, ...rare },
       { name: "vmid", label: t.backup.vmid, kind: "whole", ...rare },
@@ -172,6 +175,9 @@ function LaunchProgress({ cluster, node, upid, name, onBack, onClose }: Progress
   const hasFailed = exit !== undefined && !/^(OK|WARNINGS)/.test(exit);
   const launches = useLaunches(node, exit === undefined ? "" : upid);
   const reached = launches.data?.reached.find((row) => row.vmid === vmid);
+  const privateNetwork = useNetworks({ enabled: reached !== undefined }).data?.find(
+    (network) => isPrivate(network) && network.guests.some((guest) => guest.vmid === vmid),
+  );
   // A VM that could not start is complete, so another try would make a second one.
   const exists = cluster.guests.some((guest) => guest.vmid === vmid && !guest.lock);
   const isDone = exit !== undefined && !hasFailed && !launches.isPending;
@@ -219,6 +225,7 @@ function LaunchProgress({ cluster, node, upid, name, onBack, onClose }: Progress
           {reached.way}
         </ClipboardCopy>
       )}
+      {isDone && privateNetwork && <p>{l.isPrivate(privateNetwork.name)}</p>}
     </Dialog>
   );
 }

@@ -20,6 +20,7 @@ const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab"))
 const RollingTab = laterView(async () => (await import("../rolling/RollingTab")).RollingTab);
 const SelfTestTab = laterView(async () => (await import("../selftest/SelfTestTab")).SelfTestTab);
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
+const NetworksTab = laterView(async () => (await import("../networks/NetworksTab")).NetworksTab);
 const CoverageTab = laterView(async () => (await import("../protection/CoverageTab")).CoverageTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
@@ -77,6 +78,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     updates: () => <RollingTab cluster={cluster} />,
     selftest: () => <SelfTestTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,
+    networks: () => <NetworksTab cluster={cluster} />,
     coverage: () => <CoverageTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,
     replication: () => <JobsOverview cluster={cluster} />,

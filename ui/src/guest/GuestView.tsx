@@ -5,6 +5,7 @@ import { Alert, Button } from "@patternfly/react-core";
 import { mayAskAddresses, tellsAddresses, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
 import { prefetchGuest, useGuestConfig, useGuestStatus, type Live } from "../api/live";
+import { useNetworks } from "../api/networks";
 import { guestPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
@@ -16,6 +17,7 @@ import { Graphs } from "../graphs/Graphs";
 import { DeviceFacts } from "../hardware/DeviceFacts";
 import { useLanguage, useText, WordsFor } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
+import { addressesIn, networkNamesOf } from "../networks/model";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { useAfterPaint } from "../shell/afterPaint";
 import { laterView } from "../shell/later";
@@ -226,29 +228,30 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   return { ...guest, state: stateOf(status) };
 }
 
-/** Asks for a running guest's IP addresses, if the user may. */
+/** Returns a guest's addresses in its networks, and asks a running guest for the others if the user may. */
 function useKnownAddresses(guest: Guest, config: GuestConfig | undefined) {
   const mayAsk = mayAskAddresses(guest, useRights());
   const isShown = mayAsk && guest.state === "running" && config !== undefined;
   const asks = isShown && tellsAddresses(guest, config);
   const { data, isError } = useAddresses(guest, asks);
-  return { isShown, asks, isError, addresses: asks && !isError ? data : undefined };
+  const enabled = networkNamesOf(config ?? {}).length > 0;
+  const networks = useNetworks({ enabled }).data;
+  const given = enabled ? addressesIn(networks ?? [], guest.vmid) : [];
+  const reported = asks && !isError ? data : undefined;
+  const addresses = given.length > 0 ? [...new Set([...given, ...(reported ?? [])])] : reported;
+  return { isShown, asks, isError, addresses };
 }
 
-/** Returns a running guest's IP addresses, or the reason why they are unknown. */
+/** Returns a guest's IP addresses, or the reason why they are unknown. */
 function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNode {
   const t = useText();
   const { isShown, asks, isError, addresses: data } = useKnownAddresses(guest, config);
   const quiet = (text: string) => <span className="kv-quiet">{text}</span>;
+  if (data?.length) return <span className="kv-mono kv-notes">{data.join("\n")}</span>;
   if (!isShown) return undefined;
   if (!asks) return quiet(t.guest.noAgent);
   if (isError) return quiet(t.guest.agentSilent);
-  if (data === undefined) return quiet(t.loading);
-  return data.length === 0 ? (
-    quiet(t.guest.noAddress)
-  ) : (
-    <span className="kv-mono kv-notes">{data.join("\n")}</span>
-  );
+  return quiet(data === undefined ? t.loading : t.guest.noAddress);
 }
 
 /** What a guest is doing now. The head has its state and its node. */

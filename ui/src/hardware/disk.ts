@@ -41,10 +41,3 @@ export function diskValue({ file, storage, gib, image, format, options }: DiskFo
 export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
   return (rows ?? []).filter((row) => row.active !== 0 && row.content.split(",").includes(content));
 }
-
-/** Returns the interfaces that a guest's network card can be connected to. */
-export function bridgesOf<Row extends { iface: string; type?: string }>(rows: readonly Row[] = []): Row[] {
-  return rows.filter(
-    ({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"),
-  );
-}

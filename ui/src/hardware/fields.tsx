@@ -1,12 +1,12 @@
 /** The fields for memory, processors, network cards and simple choices, for the dialogs and the wizard. */
 
-import { useBridges, useCpuModels, useMachines, type Settings } from "../api/guest";
+import { useCpuModels, useMachines, type Settings } from "../api/guest";
 import type { Nic } from "../guest/properties";
 import { useText } from "../i18n/text";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
 import type { Values } from "./model";
-import { bridgesOf } from "./disk";
 
 type Errors = Readonly<Record<string, string>>;
 
@@ -146,11 +146,11 @@ interface NicProps {
 
 export function NicFields({ node, nic, onChange, error }: NicProps) {
   const t = useText();
-  const bridges = useBridges(node);
-  const bridgeRows = bridgesOf(bridges.data);
+  const bridges = useBridgeChoice(node);
   const set = (key: string, value: string | undefined) => {
+    const untagged = key === "bridge" && bridges.isPrivate(value) && { tag: undefined };
     const options = Object.fromEntries(
-      Object.entries({ ...nic.options, [key]: value }).filter(([, option]) => option),
+      Object.entries({ ...nic.options, [key]: value, ...untagged }).filter(([, option]) => option),
     ) as Record<string, string>;
     onChange({ ...nic, options });
   };
@@ -160,7 +160,7 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         id="bridge"
         label={t.hardware.bridge}
         value={nic.options.bridge ?? ""}
-        options={[{ value: "", label: t.hardware.nat }, ...plain(bridgeRows.map(({ iface }) => iface))]}
+        options={[{ value: "", label: t.hardware.nat }, ...bridges.options]}
         onChange={(bridge) => set("bridge", bridge)}
         error={error}
       />
@@ -180,13 +180,15 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         placeholder={t.hardware.macMade}
       />
       <div className="kv-pair">
-        <Field
-          id="tag"
-          label={t.hardware.vlan}
-          holds="whole"
-          value={nic.options.tag ?? ""}
-          onChange={(text) => set("tag", text)}
-        />
+        {(!bridges.isPrivate(nic.options.bridge) || nic.options.tag) && (
+          <Field
+            id="tag"
+            label={t.hardware.vlan}
+            holds="whole"
+            value={nic.options.tag ?? ""}
+            onChange={(text) => set("tag", text)}
+          />
+        )}
         <Field
           id="rate"
           label={t.hardware.rate}

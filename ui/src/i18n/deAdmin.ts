@@ -59,6 +59,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
       "/nodes": "Alle Knoten",
       "/pool": "Alle Pools",
       "/sdn/zones/localnetwork": "Alle Bridges",
+      "/sdn": "Alle Bridges und Netzwerke",
       "/mapping": "Alle Mappings und Benachrichtigungen",
       "/access": "Benutzer und Rechte",
     },

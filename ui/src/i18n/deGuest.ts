@@ -143,6 +143,7 @@ export const deGuest: Shape<typeof enGuest> = {
     cpuLimit: "Limit (CPUs)",
     cpuLimitText: "So viele CPUs des Knotens kann die VM höchstens nutzen, etwa 1,5.",
     bridge: "Bridge",
+    networkKinds: { private: "privates Netzwerk", network: "VNet" },
     model: "Modell",
     mac: "MAC-Adresse",
     macMade: "automatisch",

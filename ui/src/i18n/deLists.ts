@@ -27,6 +27,7 @@ export const deLists: Shape<typeof enLists> = {
       cluster: "herunterfahren beitreten quorum stimmen qdevice witness links corosync",
       storage:
         "speicher datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd verzeichnis restic s3 pbs vorlagen esxi vmware",
+      networks: "privat sdn vnet zone vxlan nat dhcp dns portweiterleitung portfreigabe forward",
       coverage: "absicherung schutz lücken gelöscht wiederherstellen restore",
       backups: "backup jobs zeitplan aufbewahrung vzdump",
       replication: "replikat drbd spiegel",

@@ -156,7 +156,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "no-bridge":
       "Knoten {node} hat keine Bridge. Seine Gäste erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
     "no-bridge-advised":
-      "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erlaubt ein Kabelnetz weitere MAC-Adressen, legen Sie unter Netzwerk eine Bridge an.",
+      "Knoten {node} hat keine Bridge. Im WLAN ist keine möglich, und bei einer öffentlichen Adresse sperren die meisten Hoster fremde MAC-Adressen.|Ohne Bridge kommt eine VM ins Netz, ist aber nicht erreichbar. Container haben kein Netz. Erstellen Sie unter Netzwerke ein privates Netzwerk. Erlaubt ein Kabelnetz weitere MAC-Adressen, geht auch eine Bridge im Netzwerk des Knotens.",
     "bridge-blocked":
       "Die FORWARD-Policy von {program} auf {node} verwirft die Pakete der Gäste an {bridge}.|Führen Sie dort „{command}“ aus, auch bei jedem Start. Stammt die Policy von Docker, tragen Sie den Befehl mit „systemctl edit docker“ als ExecStartPre= unter [Service] ein.",
     "bridge-loses-guests":
@@ -167,6 +167,13 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die Bridge {bridge} auf {node} ist nicht mit ihrem Port {port} verbunden.|Prüfen Sie, ob „ip link“ {port} zeigt, und wenden Sie die Netzwerkkonfiguration erneut an.",
     "bridge-unplugged":
       "Die Bridge {bridge} auf {node} hat keinen Link auf {ports}. Ihre Gäste erreichen das Netzwerk nicht.|Prüfen Sie Kabel und Switch, oder geben Sie der Bridge einen anderen Port.",
+    "network-unfit": "Das Netzwerk {network} hat auf {node} ein Problem: {reason}.|Abhilfe: {remedy}.",
+    "network-blocked":
+      'Die FORWARD-Policy von iptables auf {node} verwirft die Pakete der Gastnetzwerke.|Führen Sie dort „{command}“ aus, auch bei jedem Start. Stammt die Policy von Docker, tragen Sie stattdessen "ip-forward-no-drop": true in /etc/docker/daemon.json ein, und starten Sie den Knoten neu.',
+    "network-file-damaged": "Eine Datei der Gastnetzwerke ist beschädigt: {reason}.|Abhilfe: {remedy}.",
+    "guest-network-unusable":
+      "{guest} kann wegen eines Netzwerkproblems nicht starten: {reason}.|Abhilfe: {remedy}.",
+    "forward-unusable": "Die Weiterleitung von Port {port} ist wirkungslos: {reason}.|Abhilfe: {remedy}.",
     "network-package-missing":
       "Ohne das Paket {package} fehlt {iface} nach dem nächsten Start von {node}.|Führen Sie dort „apt install {package}“ aus.",
     "no-watchdog":

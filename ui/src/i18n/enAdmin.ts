@@ -59,6 +59,7 @@ export const enAdmin = {
       "/nodes": "All nodes",
       "/pool": "All pools",
       "/sdn/zones/localnetwork": "All bridges",
+      "/sdn": "All bridges and networks",
       "/mapping": "All mappings and notifications",
       "/access": "Users and rights",
     },

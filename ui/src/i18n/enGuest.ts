@@ -140,6 +140,7 @@ export const enGuest = {
     cpuLimit: "Limit (CPUs)",
     cpuLimitText: "The number of the node's CPUs that the VM can use at most, such as 1.5.",
     bridge: "Bridge",
+    networkKinds: { private: "private network", network: "vnet" },
     model: "Model",
     mac: "MAC address",
     macMade: "automatic",

@@ -27,6 +27,7 @@ export const enLists = {
       cluster: "shutdown join quorum votes qdevice witness links corosync",
       storage:
         "datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd directory restic s3 pbs templates esxi vmware",
+      networks: "private sdn vnet zone vxlan nat dhcp dns port forward",
       coverage: "protection gaps deleted restore",
       backups: "jobs schedule retention vzdump",
       replication: "replica drbd mirror",

@@ -49,7 +49,7 @@ export const enProblems = {
   problemTexts: {
     "read-only": "|The view Cluster says which nodes have to come back, or what else is wrong.",
     "no-bridge-advised":
-      "|Without a bridge, a VM reaches the network but can't be reached, and a container has no network. If a wired network allows further MAC addresses, create a bridge under Network.",
+      "|Without a bridge, a VM reaches the network but can't be reached, and a container has no network. Create a private network under Networks. Or, if a wired network allows further MAC addresses, create a bridge under the node's Network.",
     "firewall-unconfirmed": "|Check the rules, then turn the firewall on or off.",
     "read-only/no-quorum": "|Start the missing nodes, or check the network to them.",
     "node-offline": "|Start {node}, or check its network.",

@@ -37,6 +37,8 @@ const en = {
   preparing: "Preparing…",
   goesOn: "You can close this dialog. The task goes on.",
   ready: (address: string) => `The VM is running. Its address is ${address}.`,
+  isPrivate: (network: string) =>
+    `This address is in the private network ${network}. To reach the VM from your own machine, forward a port under Networks.`,
   way: "How to reach the VM",
   noAddress:
     "The VM has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
@@ -78,6 +80,8 @@ const de: Shape<typeof en> = {
   preparing: "Wird vorbereitet …",
   goesOn: "Sie können diesen Dialog schließen. Die Aufgabe läuft weiter.",
   ready: (address) => `Die VM läuft. Ihre Adresse ist ${address}.`,
+  isPrivate: (network) =>
+    `Die Adresse liegt im privaten Netzwerk ${network}. Um die VM vom eigenen Rechner zu erreichen, leiten Sie unter Netzwerke einen Port weiter.`,
   way: "So erreichen Sie die VM",
   noAddress:
     "Die VM hat keine Adresse gezeigt. Sehen Sie in die Konsole, und prüfen Sie, ob die Bridge einen DHCP-Server erreicht.",

@@ -33,6 +33,12 @@ test("a link leads to the view that has the remedy, and else to the object", () 
   expect(place("bridge-unplugged", "node", "n1")).toEqual({ view: "node", node: "n1", tab: "network" });
   expect(place("backup-package-missing", "cluster")).toEqual({ view: "node", node: "n2", tab: "shell" });
   expect(place("fence-agent-missing", "node", "n1")).toEqual({ view: "datacenter", tab: "ha" });
+  expect(place("network-unfit", "node", "n1")).toEqual({ view: "datacenter", tab: "networks" });
+  expect(place("guest-network-unusable", "guest", "100")).toEqual({
+    view: "guest",
+    vmid: 100,
+    tab: "network",
+  });
   const typo = place("entry-without-effect", "cluster", "", { file: "/etc/pve/jobs.cfg" });
   expect(typo).toEqual({ view: "datacenter", tab: "backups" });
   const inFile = (file: string) => place("entry-without-effect", "cluster", "", { file: `/etc/pve/${file}` });

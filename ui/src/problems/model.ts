@@ -122,6 +122,9 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^firewall-(unconfirmed|old-nodes)$/, { datacenter: "firewall" }],
   [/^firewall-/, { guest: "firewall", node: "firewall" }],
   [/^settings-/, { datacenter: "backups" }],
+  [/^network-blocked$/, { node: "shell" }],
+  [/^(network-(unfit|file-damaged)|forward-unusable)$/, { datacenter: "networks" }],
+  [/^guest-network-unusable$/, { guest: "network" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],
   [/^update-/, { node: "updates" }],
@@ -159,6 +162,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
 const FILE_TABS: readonly (readonly [RegExp, Tab<"datacenter">])[] = [
   [/\bha\//, "ha"],
   [/\bmapping\//, "mappings"],
+  [/\bsdn\//, "networks"],
   [/\bstorage\.cfg$/, "storage"],
   [/\bjobs\.cfg$/, "backups"],
   [/\breplication\.cfg$/, "replication"],

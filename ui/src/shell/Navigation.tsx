@@ -6,6 +6,7 @@ import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import HistoryIcon from "@patternfly/react-icons/dist/esm/icons/history-icon";
 import HomeIcon from "@patternfly/react-icons/dist/esm/icons/home-icon";
+import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import ShieldIcon from "@patternfly/react-icons/dist/esm/icons/shield-alt-icon";
@@ -21,6 +22,7 @@ const ICONS: Record<Section, ComponentType> = {
   guests: DesktopIcon,
   nodes: ServerIcon,
   storage: DatabaseIcon,
+  networks: NetworkIcon,
   protection: ShieldIcon,
   activity: HistoryIcon,
   access: UsersIcon,

@@ -2,15 +2,15 @@
 
 import { Alert } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
-import { createGuest, nextId, useBridges, useStorages } from "../api/guest";
+import { createGuest, nextId, useStorages } from "../api/guest";
 import { useAppliance } from "../api/storage";
 import { useDefaultFormat } from "../hardware/defaultFormat";
-import { bridgesOf, storagesFor } from "../hardware/disk";
+import { storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import { Dialog } from "../shell/Dialog";
-import { plain } from "../shell/fields";
 import { FormDialog } from "../shell/FormDialog";
 import { Loading } from "../shell/Loading";
 import { goTo } from "../shell/route";
@@ -34,7 +34,7 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
   const freeId = useQuery({ queryKey: ["next id"], queryFn: nextId, gcTime: 0 }).data ?? "";
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
-  const bridges = bridgesOf(useBridges(node).data).map(({ iface }) => iface);
+  const bridges = useBridgeChoice(node);
   const { formatOn, isKnown } = useDefaultFormat(node);
   const title = imports.title(fileName(volid));
   if (!appliance || !isKnown)
@@ -57,7 +57,7 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
         vmid: freeId,
         name: String(name),
         storage: storages[0]?.storage ?? "",
-        bridge: bridges[0] ?? "",
+        bridge: bridges.first ?? "",
       }}
       fields={({ bridge }) => [
         { name: "vmid", label: t.backup.vmid, kind: "whole", isRequired: true },
@@ -80,7 +80,7 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
           name: "bridge",
           label: imports.bridge,
           kind: "select",
-          options: [...plain(bridges), { value: "", label: imports.noNetwork }],
+          options: [...bridges.options, { value: "", label: imports.noNetwork }],
         },
         bridge !== "" &&
           nics.some(({ macaddr }) => macaddr) && {

@@ -3,16 +3,16 @@
 import { useRef, useState } from "react";
 import { HelperText, HelperTextItem } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
-import { nextId, useBridges, useStorages } from "../api/guest";
+import { nextId, useStorages } from "../api/guest";
 import { importVm, usePlans, type ImportPlan, type InterruptedImport } from "../api/imports";
 import { useDefaultFormat } from "../hardware/defaultFormat";
-import { bridgesOf, storagesFor } from "../hardware/disk";
+import { storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { useBridgeChoice } from "../networks/useBridgeChoice";
 import { useVmwareText } from "../i18n/vmware";
 import { Dialog } from "../shell/Dialog";
-import { plain } from "../shell/fields";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { Loading } from "../shell/Loading";
 import type { Values } from "../shell/values";
@@ -111,7 +111,7 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
     useQuery({ queryKey: ["next id"], queryFn: nextId, gcTime: 0, staleTime: "static" }).data ?? "";
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
-  const bridges = bridgesOf(useBridges(node).data).map(({ iface }) => iface);
+  const bridges = useBridgeChoice(node);
   const { formatOn } = useDefaultFormat(node);
   const plans = vms.map(({ plan }) => plan);
   // A VM without disks has no datastore, but may need a storage for its firmware.
@@ -125,7 +125,7 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
     keepMacs: "1",
   };
   for (const datastore of datastores) initial[fieldOf("storage", datastore)] = storages[0]?.storage ?? "";
-  for (const network of networks) initial[fieldOf("bridge", network)] = bridges[0] ?? "none";
+  for (const network of networks) initial[fieldOf("bridge", network)] = bridges.first ?? "none";
   for (const { source, plan } of vms) {
     const earlier = interrupted.find((row) => row.source === source)?.storages ?? {};
     for (const { slot, datastore } of plan.disks)
@@ -148,14 +148,15 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
       name: fieldOf("bridge", network),
       label: v.bridgeFor(network),
       kind: "select",
-      options: [...plain(bridges), { value: "none", label: imports.noNetwork }],
+      options: [...bridges.options, { value: "none", label: imports.noNetwork }],
     },
-    values[fieldOf("bridge", network)] !== "none" && {
-      name: fieldOf("vlan", network),
-      label: v.vlanFor(network),
-      kind: "whole",
-      placeholder: v.noVlan,
-    },
+    values[fieldOf("bridge", network)] !== "none" &&
+      !bridges.isPrivate(values[fieldOf("bridge", network)]) && {
+        name: fieldOf("vlan", network),
+        label: v.vlanFor(network),
+        kind: "whole",
+        placeholder: v.noVlan,
+      },
   ];
   // After a refusal, the next click starts only the VMs that are left.
   const save = async (values: Values) => {

@@ -1,0 +1,33 @@
+/** The requests for the guests' networks and their port forwards. `network.ts` has a node's interfaces. */
+
+import type { Item, Row } from "./answers";
+import type { Parameters } from "./client";
+import { callAndRefresh, startTask, useLive } from "./live";
+
+export type Network = Row<"/kvorum/cluster/networks">;
+export type NetworkGuest = Item<Network["guests"]>;
+export type Forward = Row<"/kvorum/cluster/forwards">;
+
+const NETWORKS = "/kvorum/cluster/networks";
+const FORWARDS = "/kvorum/cluster/forwards";
+const NONE: never[] = [];
+
+/** Set `polled` to follow the gateway's node and the troubles. The nodes report them without an event. */
+export const useNetworks = (options: { polled?: boolean; enabled?: boolean } = {}) =>
+  useLive(["networks", "list"], NETWORKS, { missing: NONE, ...options });
+
+export const useForwards = () => useLive(["networks", "forwards"], FORWARDS, { missing: NONE, polled: true });
+
+export const createNetwork = (settings: Parameters) => callAndRefresh("POST", NETWORKS, settings);
+export const changeNetwork = (name: string, changes: Parameters) =>
+  callAndRefresh("PUT", `${NETWORKS}/${encodeURIComponent(name)}`, changes);
+export const removeNetwork = (name: string) =>
+  callAndRefresh("DELETE", `${NETWORKS}/${encodeURIComponent(name)}`);
+
+export const addForward = (settings: Parameters) => callAndRefresh("POST", FORWARDS, settings);
+export const removeForward = ({ port, protocol }: Forward) =>
+  callAndRefresh("DELETE", `${FORWARDS}/${port}`, { protocol });
+
+/** Applies the pending changes of zones, vnets and subnets. Returns the task's UPID. */
+export const applyNetworks = () => startTask("PUT", "/cluster/sdn");
+export const discardNetworkChanges = () => callAndRefresh("POST", "/cluster/sdn/rollback");
