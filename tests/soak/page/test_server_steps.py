@@ -54,3 +54,4 @@ def test_no_bridge_is_offered_on_a_public_address(page: Page, server: FakeServer
     steps = page.get_by_role("region", name="First steps")
     expect(steps).to_contain_text("No bridge is proposed on a public address")
     expect(steps.get_by_role("button", name="Create bridge")).to_have_count(0)
+    expect(steps.get_by_role("button", name="Create private network")).to_be_visible()

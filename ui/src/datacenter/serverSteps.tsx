@@ -8,6 +8,7 @@ import { deSetup } from "../i18n/deSetup";
 import { enSetup } from "../i18n/enSetup";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { NetworkDialog } from "../networks/dialogs";
 import { plain } from "../shell/fields";
 import { ConfirmDialog, FormDialog } from "../shell/FormDialog";
 import { useDialog } from "../shell/ListPanel";
@@ -54,7 +55,14 @@ export function useServerSteps(node: string, isShown: boolean): { steps: FirstSt
   };
   const { bridge, card, caution, storages, sources } = proposal;
   const button = (name: string, content: ReactNode) => <Act name={name} onClick={() => open(content)} />;
-  const offer = card ? t.bridgeText(card) : t.noCard;
+  const network = proposal.networks?.[0];
+  const isBridgeable = card !== "" && !caution;
+  const obstacle = caution ? t.cautions[caution] : t.noCard;
+  const offer = isBridgeable ? t.bridgeText(card) : `${obstacle} ${t.withoutBridge}`;
+  const onNetworkClosed = () => {
+    setStarted(true);
+    close();
+  };
   const steps: FirstStep[] = [];
   if (proposal.needs_address)
     steps.push({
@@ -79,21 +87,20 @@ export function useServerSteps(node: string, isShown: boolean): { steps: FirstSt
   steps.push({
     name: "bridge",
     title: <a href={hrefOf({ view: "node", node, tab: "network" })}>{t.bridge}</a>,
-    text: bridge ? t.bridgeDone(bridge) : caution ? `${t.cautions[caution]} ${t.withoutBridge}` : offer,
-    isDone: bridge !== "",
-    button:
-      !caution &&
-      card &&
-      button(
-        problems.bridge,
-        <ConfirmDialog
-          title={problems.bridgeAsk(node)}
-          text={problems.bridgeText}
-          submit={problems.bridge}
-          run={() => createBridge(node).then(onStarted)}
-          onClose={close}
-        />,
-      ),
+    text: bridge ? t.bridgeDone(bridge) : network ? t.networkDone(network) : offer,
+    isDone: bridge !== "" || network !== undefined,
+    button: !isBridgeable
+      ? button(t.makeNetwork, <NetworkDialog onClose={onNetworkClosed} />)
+      : button(
+          problems.bridge,
+          <ConfirmDialog
+            title={problems.bridgeAsk(node)}
+            text={problems.bridgeText}
+            submit={problems.bridge}
+            run={() => createBridge(node).then(onStarted)}
+            onClose={close}
+          />,
+        ),
   });
   const title = <a href={hrefOf({ view: "node", node, tab: "disks" })}>{t.storage}</a>;
   if (storages.length > 0) {

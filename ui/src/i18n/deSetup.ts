@@ -12,14 +12,15 @@ export const deSetup: Shape<typeof enSetup> = {
   bridge: "Den Gästen ein Netz geben",
   bridgeText: (card) => `Eine Bridge auf ${card} verbindet sie. Der Server behält seine Adressen.`,
   bridgeDone: (bridge) => `Gäste nutzen die Bridge ${bridge}.`,
-  noCard: "Keine Netzwerkkarte bietet sich an. Legen Sie die Bridge im Netzwerk des Knotens an.",
+  noCard: "Für eine Bridge bietet sich keine Netzwerkkarte an.",
   cautions: {
     public:
       "Für eine öffentliche Adresse schlägt Kvorum keine Bridge vor: Die meisten Hoster sperren Server, deren Gäste eigene MAC-Adressen senden.",
     wireless: "Der Server hängt im WLAN, und das lässt sich nicht in eine Bridge aufnehmen.",
   },
-  withoutBridge:
-    "Eine VM, deren Karte keine Bridge hat, kommt ins Netz, ist aber nicht erreichbar. Container haben kein Netz.",
+  withoutBridge: "Ein privates Netzwerk braucht keine Bridge. Seine Gäste kommen über NAT ins Internet.",
+  makeNetwork: "Privates Netzwerk anlegen",
+  networkDone: (network) => `Gäste nutzen das Netzwerk ${network}.`,
   storage: "Storage mit Snapshots anlegen",
   storageText: (source) => `Gäste bekommen schnelle Snapshots und Klone. Platz ist auf ${source}.`,
   storageDone: (storages) => `Die Disks der Gäste haben Platz auf ${storages}.`,

@@ -9,14 +9,15 @@ export const enSetup = {
   bridge: "Give guests a network",
   bridgeText: (card: string) => `A bridge on ${card} connects them. The server keeps its addresses.`,
   bridgeDone: (bridge: string) => `Guests use the bridge ${bridge}.`,
-  noCard: "No network card can be proposed. Create the bridge in the node's network.",
+  noCard: "No network card can be proposed for a bridge.",
   cautions: {
     public:
       "No bridge is proposed on a public address: most providers cut off a server whose guests send their own MAC addresses.",
     wireless: "The server is on Wi-Fi, which can't be part of a bridge.",
   },
-  withoutBridge:
-    "A VM whose card has no bridge reaches the network, but can't be reached. Containers have no network.",
+  withoutBridge: "A private network needs no bridge. Its guests reach the internet through NAT.",
+  makeNetwork: "Create private network",
+  networkDone: (network: string) => `Guests use the network ${network}.`,
   storage: "Make a storage with snapshots",
   storageText: (source: string) => `Guests get quick snapshots and clones. There is room on ${source}.`,
   storageDone: (storages: string) => `Guests' disks have room on ${storages}.`,
