@@ -125,9 +125,8 @@ class Site(Cluster):
 
     def serve(self, node: str, vmid: int) -> None:
         """Starts the guest's echo service."""
-        self.inside(
-            node, vmid, f"busybox setsid busybox nc -ll -p {ECHO} -e cat </dev/null >/dev/null 2>&1 &"
-        )
+        start = f"busybox setsid busybox nc -ll -p {ECHO} -e cat </dev/null >/dev/null 2>&1"
+        self.inside(node, vmid, f"{start} & until busybox netstat -ltn | grep -q :{ECHO}; do sleep 0.1; done")
 
     def reaches(self, node: str, vmid: int, host: str, port: int) -> bool:
         """Returns whether a guest can open a connection within 2 s."""

@@ -162,7 +162,7 @@ def test_bad_input_gets_one_sentence_and_changes_nothing(site: Site) -> None:
     site.run_ok("n2", "systemctl", "stop", "taken")
     site.route("n2")
     for command, refusal in (
-        ("network create new --range 198.18.11.0/25", "overlaps 198.18.11.0/24"),
+        ("network create new --range 198.18.11.0/25", "overlaps 198.18.11.0/24, the network of eth1"),
         ("network create new --range 10.77.0.0/16", "overlaps 10.77.0.0/24 of network 'lab'"),
         ("network create new --mtu 1500", "eth0 on node n1 has the MTU 1500"),
         ("network create vmbr0", "has its own interface 'vmbr0'"),
@@ -176,6 +176,8 @@ def test_bad_input_gets_one_sentence_and_changes_nothing(site: Site) -> None:
 
 
 def test_the_gateway_moves_when_its_node_dies_and_ha_keeps_the_guests_address(site: Site) -> None:
+    for node in NODES:
+        site.sh(node, "systemctl enable --now pve-ha-lrm pve-ha-crm")
     site.sh("n1", f"pct stop {CT}; pct move-volume {CT} rootfs {SHARED} --delete 1")
     site.sh(
         "n1",
