@@ -79,6 +79,7 @@ const CLUSTER = [
   ["problems"],
   ["ha"],
   ["verdicts"],
+  ["networks"],
 ];
 
 describe("the data that a change makes stale", () => {

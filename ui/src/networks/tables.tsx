@@ -123,7 +123,7 @@ export function ForwardTable({ forwards, guests, refused, onRemove }: ForwardsPr
                 (forward.reach ? <span className="kv-mono">{reachOf(forward)}</span> : n.anyNode)}
               <Fault text={forward.trouble} />
             </td>
-            <td>
+            <td className="kv-forward-target">
               <GuestLink vmid={forward.vmid} guests={guests} />, {n.toPort(forward["to-port"])}
             </td>
             <td className="kv-acts">
