@@ -111,7 +111,7 @@ class Isolation:
             return Verdict("private-source")
         if not isinstance(dest, IPv4Address):
             return Verdict(None if vnet.has_nat else "private-no-way-out", ("dest",))
-        if self._is_forward(vnet, packet):
+        if self._is_forward(packet):
             return PASSES
         tunnels = (each for each in self.networks.vnets.values() if each.type == "vxlan")
         ports = [each.port for each in tunnels if dest in (each.peers or self.nodes.addresses)]
@@ -130,7 +130,7 @@ class Isolation:
         is_ping = (packet.protocol, packet.icmp_type) == (ICMP, _PING)
         if (is_dns or is_ping) and any(dest == each.gateway for each in vnet.served):
             return PASSES
-        is_allowed = IPv4Network(dest) in vnet.allowed or self._is_forward(vnet, packet)
+        is_allowed = IPv4Network(dest) in vnet.allowed or self._is_forward(packet)
         return PASSES if is_allowed else Verdict("private-node")
 
     def _entering(self, vnet: Vnet, vmid: int, packet: Packet) -> Verdict:
@@ -149,10 +149,9 @@ class Isolation:
         open_values = ["source"] * (packet.source is None) + ["dport"] * bool(ports and not packet.dest_port)
         return Verdict("private-inbound", tuple(open_values))
 
-    def _is_forward(self, vnet: Vnet, packet: Packet) -> bool:
-        """Returns whether a guest of ``vnet`` addresses a forward, on an address that its gateway knows."""
-        serving = next((each.serving for each in self.reports.values() if vnet.name in each.serving), ())
-        moving = [each.address for each in self.networks.private if each.name in (vnet.name, *serving)]
+    def _is_forward(self, packet: Packet) -> bool:
+        """Returns whether a guest addresses a forward."""
+        moving = [each.address for each in self.networks.private]
         return packet.dest in (*self.nodes.addresses, *filter(None, moving)) and any(
             (_PROTOCOLS[each.protocol], each.port) == (packet.protocol, packet.dest_port)
             and not each.refusal(self.networks)

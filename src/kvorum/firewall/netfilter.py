@@ -29,6 +29,13 @@ def table_handle(family: str, name: str) -> int | None:
     return int.from_bytes(netlink.attributes(table[4:])[_TABLE_HANDLE])
 
 
+def rule_count(table: str) -> int:
+    """Returns the number of rules in a table. A missing table has none."""
+    family, name = table.split()
+    request = header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
+    return len(netlink.request(netlink.NETFILTER, _GET_RULES, request, netlink.DUMP))
+
+
 def counters(table: str, chain: str) -> Iterator[tuple[str, int, int]]:
     """Yields the comment, the packets and the bytes of each rule in a chain that has them."""
     family, name = table.split()

@@ -25,7 +25,7 @@ from kvorum.network.vnets.model import Vnet
 from kvorum.store import Edit, Store
 
 
-def follow(edit: Edit, config: GuestConfig) -> dict[Card, str]:
+def follow(edit: Edit, config: GuestConfig, *, may_run: bool = True) -> dict[Card, str]:
     """Change the leases so that they fit a guest's cards. Returns why each card without an address has none.
 
     The guest's start fails with that sentence.
@@ -37,7 +37,7 @@ def follow(edit: Edit, config: GuestConfig) -> dict[Card, str]:
     except KvorumError as error:
         refusals = {card: str(error) for card in cards if networks.vnets[card.bridge].has_dhcp}
     else:
-        guest = ipam.Guest(config.vmid, config.name, cards, keeps_unused=config.lock is not None)
+        guest = ipam.Guest(config.vmid, config.name, cards, config.lock is not None, may_run)
         changed, refusals = ipam.assign(leases, networks, guest, _labeller(store))
         if changed is not leases:
             edit.original(files.RUNNING)  # the network must still exist
@@ -45,28 +45,38 @@ def follow(edit: Edit, config: GuestConfig) -> dict[Card, str]:
     return refusals
 
 
-def follow_change(edit: Edit, before: GuestConfig | None, after: GuestConfig) -> None:
+def follow_change(edit: Edit, before: GuestConfig | None, after: GuestConfig, *, is_restored: bool) -> None:
     """Like ``follow``, but raises ``GuestError`` if a new or changed card gets no address.
 
-    A restored copy must be able to exist beside its original. So a locked guest may have another one's
-    addresses, and fails only at its start.
+    A restore or a rollback must not fail at its end, and a restored copy must be able to exist beside its
+    original. Such a guest fails only at its start.
     """
-    known = set(_all_cards(before)) if before else set()
-    is_arriving = after.lock is not None or (before is not None and before.lock is not None)
-    for card, refusal in follow(edit, after).items():
-        if card not in known and not (is_arriving and isinstance(refusal, ipam.Taken)):
+    refusals, known = follow(edit, after), set(_all_cards(before)) if before else set()
+    if is_restored or (before and before.lock not in (None, "create")):
+        return
+    for card, refusal in refusals.items():
+        if card not in known and not (after.lock and isinstance(refusal, ipam.Taken)):
             raise GuestError(f"{card.key}: {refusal}")
+
+
+def release(edit: Edit, vmid: int) -> None:
+    """Remove the leases of a guest that goes."""
+    with contextlib.suppress(KvorumError):
+        if own := (leases := stored.leases(edit.store)).by_guest.get(vmid):
+            edit.write(ipam.FILE, leases.changed(own).render())
 
 
 def cards_of(config: GuestConfig) -> Iterator[Card]:
     """Yields a guest's cards that have a bridge."""
     if isinstance(config, ContainerConfig):
         for key, card in config.cards.items():
-            yield from [Card(key, card.bridge, card.mac, _static(card.ip))] if card.bridge else ()
+            if card.bridge:
+                yield Card(key, card.bridge, card.mac, _static(card.ip), not card.nic.link_down)
     elif isinstance(config, VmConfig):
         for key, nic in config.nics.items():
             ip = IpConfig.parse(config.text(key.replace("net", "ipconfig"))).ip
-            yield from [Card(key, nic.bridge, nic.mac, _static(ip))] if nic.bridge else ()
+            if nic.bridge:
+                yield Card(key, nic.bridge, nic.mac, _static(ip), not nic.link_down)
 
 
 def leases_of(store: Store, config: GuestConfig) -> Iterator[tuple[Card, Vnet, Lease]]:
@@ -106,8 +116,9 @@ def _all_cards(config: GuestConfig) -> list[Card]:
     cards = list(cards_of(config))
     if config.pending.changes:
         with contextlib.suppress(KvorumError, ValueError):
-            cards += cards_of(config.applied())
-    return list(dict.fromkeys(cards))
+            present = {(card.bridge, card.mac) for card in cards}
+            cards += (each for each in cards_of(config.applied()) if (each.bridge, each.mac) not in present)
+    return cards
 
 
 def _static(text: str) -> IPv4Address | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
@@ -323,7 +323,7 @@ class Registry:
             losses = replaced_disks.forgetting(self.store, after.vmid)
         else:
             losses = replaced_disks.following(self.store, before, after, moved or ())
-        await self._write(after, expect, who, [*ids, *losses], passwords)
+        await self._write(after, expect, who, [*ids, *losses], passwords, is_restored)
 
     def file_of(self, config: GuestConfig) -> File:
         """Returns a configuration's file. Raises ``Conflict`` if the file has changed since."""
@@ -356,7 +356,13 @@ class Registry:
         file = self.file(vmid)
         own = (file.path, identities.path(vmid), windows_passwords.path(vmid), firewall.path(vmid))
         paths = [path for path in own if self.store.read(path) is not None]
-        await self.store.transact([*map(Delete, paths)], [Expect(file.path, file.version)], who=who)
+
+        def release(edit: Edit) -> None:
+            from kvorum.guests import addresses
+
+            addresses.release(edit, vmid)
+
+        await self._transact([*map(Delete, paths)], Expect(file.path, file.version), who, release)
         self._written.pop(vmid, None)
 
     async def destroy(self, vmid: int, files: ClusterFiles, *, purge: bool, who: str) -> None:
@@ -380,31 +386,32 @@ class Registry:
         who: str,
         further: Sequence[Write | Delete],
         passwords: Passwords | None,
+        is_restored: bool = False,
     ) -> None:
         self.check_containers_volumes(config, who)
         operation = Write.of(expect.path, config.document.render())
         secrets = windows_passwords.following(self.store, config, passwords or {})
+
+        def follow(edit: Edit) -> None:
+            from kvorum.guests import addresses
+
+            before = self.config(config.vmid) if self.exists(config.vmid) else None
+            addresses.follow_change(edit, before, config, is_restored=is_restored)
+
+        version = await self._transact([operation, *further, *secrets], expect, who, follow)
+        self._written[config.vmid] = config, version
+
+    async def _transact(
+        self, operations: Sequence[Write | Delete], expect: Expect, who: str, follow: Callable[[Edit], None]
+    ) -> int:
+        """Commits a guest's change together with that of its cards' addresses, which ``follow`` makes."""
         while True:
-            leases = self._leases_for(config)
+            leases = Edit(self.store)
+            if self.store.names("sdn"):
+                follow(leases)
             try:
-                version = await self.store.transact(
-                    [operation, *further, *secrets, *leases.operations],
-                    [expect, *leases.preconditions],
-                    who=who,
-                )
-                break
+                expected = [expect, *leases.preconditions]
+                return await self.store.transact([*operations, *leases.operations], expected, who=who)
             except Conflict:
                 if not leases.is_outdated:  # otherwise another guest has just got an address
                     raise
-        self._written[config.vmid] = config, version
-
-    def _leases_for(self, config: GuestConfig) -> Edit:
-        """Returns the change that gives a guest's cards their addresses. Raises ``GuestError``."""
-        edit = Edit(self.store)
-        if self.store.names("sdn"):
-            from kvorum.guests import addresses
-
-            addresses.follow_change(
-                edit, self.config(config.vmid) if self.exists(config.vmid) else None, config
-            )
-        return edit

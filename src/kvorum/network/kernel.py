@@ -141,13 +141,13 @@ def ipv4_routes() -> Iterator[tuple[ipaddress.IPv4Network, int]]:
             yield destination, netlink.number(values.get(_INTERFACE))
 
 
-def tunnel_peers(index: int) -> set[str]:
-    """Returns the addresses to which a VXLAN floods. Blocks, and raises ``OSError``."""
-    return {
-        str(ipaddress.ip_address(values[_NEIGHBOUR_IP]))
-        for (_, link, *_), values in _dump(_GET_NEIGHBOUR, rtnetlink.NEIGHBOUR, socket.AF_BRIDGE)
-        if link == index and values.get(_NEIGHBOUR_MAC) == bytes(6) and _NEIGHBOUR_IP in values
-    }
+def tunnel_peers() -> dict[int, set[str]]:
+    """Returns the addresses to which each VXLAN floods, by its index. Blocks, and raises ``OSError``."""
+    found: dict[int, set[str]] = {}
+    for (_, index, *_), values in _dump(_GET_NEIGHBOUR, rtnetlink.NEIGHBOUR, socket.AF_BRIDGE):
+        if values.get(_NEIGHBOUR_MAC) == bytes(6) and _NEIGHBOUR_IP in values:
+            found.setdefault(index, set()).add(str(ipaddress.ip_address(values[_NEIGHBOUR_IP])))
+    return found
 
 
 def ipv6_neighbours() -> Iterator[tuple[str, str]]:

@@ -9,8 +9,8 @@ import asyncio
 import contextlib
 import hmac
 import re
-from collections.abc import Callable, Iterator, Mapping
-from ipaddress import IPv4Address, IPv4Network
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from ipaddress import IPv4Address
 
 import msgspec
 
@@ -19,6 +19,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.features import NETWORKS
 from kvorum.core.reconciler import until
 from kvorum.firewall import needs
+from kvorum.firewall.changes import users_of_vnet
 from kvorum.guests.registry import owners
 from kvorum.interface import Context, Peers
 from kvorum.network.vnets import config, forwards, ipam, model, stored
@@ -119,6 +120,11 @@ async def apply(ctx: Context, change: Change) -> Networks:
         for refusal in checks.refusals(before, after, hosts):
             raise KvorumError(refusal)
         _check_users(ctx, before, after)
+        for name in sorted(before.vnets.keys() - after.vnets.keys()):
+            for path in users_of_vnet(edit, name):
+                raise KvorumError(
+                    f"a firewall rule in /etc/pve/{path} names network '{name}'; remove it first"
+                )
         _drop_leases(ctx, edit, before, after)
         removals = [objects.Removal(path) for path in sorted(_paths(edit) - _acl_paths(entries))]
         for removal in removals:
@@ -180,10 +186,16 @@ def _with_servers(store: Store, hosts: Mapping[str, Host]) -> dict[str, Host]:
     corosync, storages, fences, realms = map(Edit(store).text, needs.FILES[:4])
     named = needs.named(store.node, [corosync], storages, fences, realms)
     guests = {str(each.address) for each in stored.readable_leases(store).all}
-    addresses = filter(is_ipv4, (named.peers | named.servers) - guests)
-    servers = {str(IPv4Network(address)): "a server in the settings" for address in addresses}
+
+    def described(addresses: Iterable[str], what: str) -> dict[str, str]:
+        return {f"{each}/32": what for each in addresses if is_ipv4(each) and each not in guests}
+
+    servers = described(named.peers | named.servers, "a server in the settings")
     return {
-        node: msgspec.structs.replace(h, destinations=servers | h.destinations) for node, h in hosts.items()
+        node: msgspec.structs.replace(
+            host, destinations=host.destinations | described(host.name_servers, "a name server") | servers
+        )
+        for node, host in hosts.items()
     }
 
 

@@ -20,8 +20,8 @@ _CANDIDATES = ("10.77.0.0/16", "172.27.0.0/16", "192.168.192.0/18")
 
 def fault(vnet: Vnet, node: str, host: Host) -> str:
     """Says why a node can't have a vnet at all, or returns ""."""
-    if host.interface(vnet.name):
-        return f"node {node} has its own interface '{vnet.name}'; rename one of the two"
+    if found := _same_name(vnet, node, host):
+        return found
     if vnet.type == "vlan":
         if not (parent := host.interface(vnet.parent)) or not parent.is_bridge:
             return (
@@ -75,11 +75,13 @@ def refusals(before: Networks, after: Networks, hosts: Mapping[str, Host]) -> It
     """Yields why the nodes can't take a change. A fault that a node has already stops no other change."""
     yield from after.errors
     for name, vnet in after.vnets.items():
-        for node, host in ((node, host) for node, host in sorted(hosts.items()) if vnet.is_on(node)):
-            old = before.vnets.get(name)
-            for check in (fault, trouble):
-                if (found := check(vnet, node, host)) and not (
-                    old and old.is_on(node) and check(old, node, host) == found
+        old = before.vnets.get(name)
+        for node, host in sorted(hosts.items()) if not vnet.refusal else ():
+            # Permissions go by a bridge's name, so no node may have its own bridge of that name.
+            for check in (fault, trouble) if vnet.is_on(node) else (_same_name,):
+                is_new = not (old and not old.refusal and old.is_on(node) == vnet.is_on(node))
+                if (found := check(vnet, node, host)) and (
+                    is_new or (old and check(old, node, host) != found)
                 ):
                     yield found
 
@@ -118,6 +120,12 @@ def free_range(networks: Iterable[Networks], hosts: Iterable[Host]) -> IPv4Netwo
     taken += [own.network for host in hosts for _, own in host.addresses()]
     candidates = (each for text in _CANDIDATES for each in IPv4Network(text).subnets(new_prefix=24))
     return next((each for each in candidates if not any(overlaps(each, other) for other in taken)), None)
+
+
+def _same_name(vnet: Vnet, node: str, host: Host) -> str:
+    if host.interface(vnet.name):
+        return f"node {node} has its own interface '{vnet.name}'; rename one of the two"
+    return ""
 
 
 def _too_large(vnet: Vnet, node: str, link: str, mtu: int, overhead: int) -> str:

@@ -10,8 +10,9 @@ from functools import partial
 import msgspec
 
 from kvorum.core.entry_checks import EntryType, Key, Known, check_sections
+from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section
-from kvorum.network.vnets import config, forwards, ipam, stored
+from kvorum.network.vnets import config, forwards, ipam, model, stored
 from kvorum.network.vnets.config import Kind
 from kvorum.sdn.changes import LOCK
 from kvorum.store.cluster_files import (
@@ -37,7 +38,14 @@ def _check(kind: Kind, text: str, known: Known) -> Iterable[Problem]:
     # An apply reports the zones that Kvorum lacks. Their options are not known here.
     any_keys = {key: Key() for section in file.sections for _, key, _ in section.entries()}
     types = {type: EntryType(config.KEYS.get(type, any_keys)) for type in config.TYPES[kind]}
-    return [replace(each, fatal=False) for each in check_sections(file, types, known)]
+    found = [replace(each, fatal=False) for each in check_sections(file, types, known)]
+    errors = model.build(config.read(lambda path: text if path == kind.file else known.text(path))).errors
+    for id, section in config.sections(file).items():
+        start = visible(f"{kind} '{id}': ")
+        if all(each.entry != id for each in found):
+            causes = (error.removeprefix(start) for error in errors if error.startswith(start))
+            found += (Problem(section.line, cause, id) for cause in causes)
+    return sorted(found, key=lambda each: each.line)
 
 
 def _check_forwards(text: str, known: Known) -> Iterable[Problem]:

@@ -1,4 +1,4 @@
-"""Makes the kernel forget the connections of forwards that have changed. This blocks, and raises ``OSError``.
+"""Makes the kernel forget the connections whose NAT is out of date. This blocks, and raises ``OSError``.
 
 NAT looks only at a connection's first packet. A steady UDP flow, such as a VPN's, would keep its old target
 for ever. The numbers come from linux/netfilter/nfnetlink_conntrack.h.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import socket
 from collections.abc import Collection, Mapping
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 
 from kvorum.core import netlink
 from kvorum.core.netlink import NESTED, attribute, attributes
@@ -27,18 +27,23 @@ Targets = Mapping[tuple[str, int], tuple[IPv4Address, int] | None]
 """Maps a protocol and a port to where its connections go now. ``None`` stands for a removed forward."""
 
 
-def forget_stale(targets: Targets, own: Collection[IPv4Address]) -> None:
-    """Remove the connections to the ``own`` addresses that lead elsewhere than their forward does."""
+def forget_stale(targets: Targets, own: Collection[IPv4Address], ranges: Collection[IPv4Network]) -> None:
+    """Remove the connections to the ``own`` addresses that lead elsewhere than their forward does.
+
+    Also remove those that leave the ``ranges``, whose gateway has come or gone. Bridges may track them too.
+    """
     for answer in netlink.request(netlink.NETFILTER, _GET, header(socket.AF_INET), netlink.DUMP):
         entry = attributes(answer[4:])
         original, reply = attributes(entry[_ORIGINAL]), attributes(entry[_REPLY])
         ports, status = attributes(original[_PORTS]), int.from_bytes(entry[_STATUS])
+        ends = attributes(original[_ADDRESSES])
+        source, destination = IPv4Address(ends[_SOURCE]), IPv4Address(ends[_DESTINATION])
         key = (_PROTOCOLS.get(ports[_PROTOCOL][0], ""), int.from_bytes(ports.get(_DESTINATION_PORT, b"")))
-        if key not in targets or IPv4Address(attributes(original[_ADDRESSES])[_DESTINATION]) not in own:
-            continue
-        address = IPv4Address(attributes(reply[_ADDRESSES])[_SOURCE])
-        is_elsewhere = (address, int.from_bytes(attributes(reply[_PORTS])[_SOURCE_PORT])) != targets[key]
-        if is_elsewhere and (status & _REDIRECTED or not status & _ANSWERED):
+        is_stale = any(source in each and destination not in each for each in ranges)
+        if key in targets and destination in own and (status & _REDIRECTED or not status & _ANSWERED):
+            address = IPv4Address(attributes(reply[_ADDRESSES])[_SOURCE])
+            is_stale |= (address, int.from_bytes(attributes(reply[_PORTS])[_SOURCE_PORT])) != targets[key]
+        if is_stale:
             request = header(socket.AF_INET) + attribute(_ORIGINAL | NESTED, entry[_ORIGINAL])
             with contextlib.suppress(FileNotFoundError):
                 netlink.request(netlink.NETFILTER, _DELETE, request)

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.small_files import text_in
 from kvorum.network.vnets import values
@@ -26,6 +27,8 @@ FOLDER = Path("/run/kvorum-dns")
 SETTINGS, CARDS, NAMES = "dnsmasq.conf", "cards", "names"
 LEASE = "1h"
 _DEADLINE_S = 15.0
+_REMEMBER_S = 300.0
+"""How long a failure keeps the gateway from coming back to this node."""
 
 Files = Mapping[str, str]
 
@@ -80,9 +83,10 @@ class Servers:
         self._loaded: dict[str, tuple[Files, int]] = {}
         """The files that each running instance has read, and the index of its bridge."""
         self._is_known = False
+        self._failed_at: dict[str, float] = {}
 
     async def follow(self, plan: Plan, leases: Leases | None, indexes: Mapping[str, int]) -> dict[str, str]:
-        """Start, reload and stop the instances. Returns a sentence for each that can't run.
+        """Start, reload and stop the instances. Returns a sentence for each that could not run lately.
 
         Without ``leases``, the instances keep the cards that they have. ``indexes`` has the usable bridges.
         """
@@ -102,20 +106,24 @@ class Servers:
             await self._systemd.reset_failed(unit(name))
             await asyncio.to_thread(shutil.rmtree, self._folder / name, ignore_errors=True)
             del self._loaded[name]
-        failures = {}
         for name, bridge in wanted.items():
             new = dict(files(bridge, (leases or Leases()).of(bridge.vnet), self._folder))
             if leases is None and name in self._loaded:
                 new = {**new, **self._loaded[name][0], SETTINGS: new[SETTINGS]}
             try:
                 await self._run(name, new, indexes[name])
+                self._failed_at.pop(name, None)
             except (KvorumError, OSError):
                 self._loaded[name] = ({}, 0)
-                failures[name] = (
-                    f"network '{name}' has no DHCP and DNS, because dnsmasq can't start; "
-                    f"see 'journalctl -u {unit(name)}'"
-                )
-        return failures
+                self._failed_at[name] = clock.now()
+        oldest = clock.now() - _REMEMBER_S
+        self._failed_at = {
+            name: at for name, at in self._failed_at.items() if at > oldest and name in indexes
+        }
+        return {
+            name: f"dnsmasq can't start for network '{name}'; see 'journalctl -u {unit(name)}'"
+            for name in self._failed_at
+        }
 
     async def _run(self, name: str, new: Files, index: int) -> None:
         old, old_index = self._loaded.get(name, ({}, 0))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager
 from ipaddress import IPv4Address
 
 import msgspec
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.own_interfaces import interface_near
 from kvorum.core.reconciler import Reconciler, Signal, running
@@ -26,6 +28,9 @@ from kvorum.store import Edit, Store, edit_files
 VIEW = "/kvorum/nodes/{node}/sdn/view"
 ASK_S, ANSWER_S = 2.0, 1.0
 """How often a node without quorum asks the others, and how long it waits for them."""
+LINGER_S, KNOCK_S = 20.0, 0.3
+"""How long a gateway stays on a node that has left the store but answers, and how soon it must answer."""
+_API_PORT = 8006
 SILENT_ROUNDS = 2
 """How many questions in a row a node that has answered before must miss, to count as gone."""
 
@@ -33,8 +38,13 @@ SILENT_ROUNDS = 2
 class Election:
     """Knows the gateway of each private network."""
 
-    def __init__(self, store: Store, peers: Peers, note: Callable[[str], None]) -> None:
-        """``note`` writes a line to the cluster's log."""
+    def __init__(self, store: Store, peers: Peers, note: Callable[[str], None], knocks: bool) -> None:
+        """``note`` writes a line to the cluster's log. ``knocks`` is false unless the nodes are real ones."""
+        self._knocks = knocks
+        self._left_at: dict[str, float] = {}
+        """When each gateway's node has left the store."""
+        self._lingering: frozenset[str] = frozenset()
+        """Those of them whose kernels still answer, as during a restart of pve-cluster."""
         self._store, self._peers, self._note = store, peers, note
         self._states = GuestStates(store)
         self._report: Callable[[], Report] = Report
@@ -74,13 +84,17 @@ class Election:
         store, own = self._store, self.view()
         chosen = {name: gateway.node for name, gateway in own.chosen.items()}
         if own.is_quorate:
-            # A node that has stood in goes on until the store has a gateway that is online.
-            online = store.membership.online
-            return chosen | {name: store.node for name in serving if chosen.get(name) not in online}
+            known = {node: each.serving for node, each in stored.reports(store).items()} | {
+                store.node: serving
+            }
+            names = (each.name for each in networks.private)
+            return {
+                name: gateways.acting(name, chosen.get(name, ""), self._online(), known) for name in names
+            }
         if self._views is None:  # nothing changes until the others have had time to answer
             others = {name: node for name, node in chosen.items() if node != store.node}
             return others | dict.fromkeys(serving, store.node)
-        views, online = {**self._views, store.node: own}, store.membership.online
+        views, online = {**self._views, store.node: own}, self._online()
         return {each.name: gateways.without_quorum(each, views, online) for each in networks.private}
 
     def contested(self, networks: Networks, held: Collection[IPv4Address]) -> set[IPv4Address]:
@@ -94,12 +108,29 @@ class Election:
         networks = stored.applied(self._store)
         if not self._store.membership.quorate:
             if networks.private:
-                await self._ask(networks)
+                await asyncio.gather(self._ask(networks), self._find_lingering())
+                self.changed.notify()
             return ASK_S if networks.private else None
         self._views, self._missed = None, {}
+        await self._find_lingering()
         for line in await edit_files(self._store, self._move, who=ROOT):
             self._note(line)
-        return None
+        return KNOCK_S if self._lingering else None
+
+    def _online(self) -> set[str]:
+        return {*self._store.membership.online, *self._lingering}
+
+    async def _find_lingering(self) -> None:
+        membership, now = self._store.membership, clock.now()
+        holders = {each.node for each in stored.gateways(self._store.read(GATEWAYS)).values()}
+        absent = holders - {*membership.online, self._store.node} if self._knocks else set()
+        self._left_at = {node: self._left_at.get(node, now) for node in absent}
+        recent = [node for node, at in self._left_at.items() if now < at + LINGER_S]
+        answers = await asyncio.gather(*(_is_up(membership.address_of(node)) for node in recent))
+        self._lingering = frozenset(node for node, is_up in zip(recent, answers, strict=True) if is_up)
+        self._left_at |= dict.fromkeys(
+            set(recent) - self._lingering, -math.inf
+        )  # it may come back without state
 
     def _move(self, edit: Edit) -> list[str]:
         """Writes this node's name for the networks whose gateway it should become."""
@@ -110,10 +141,9 @@ class Election:
         reports, chosen = stored.reports(store), {}
         for vnet in networks.private:
             old = before.get(vnet.name, Gateway("", 0))
-            new = gateways.successor(
-                vnet, old.node, store.membership.online, reports, self._states.in_maintenance()
-            )
-            is_mine = new == store.node != old.node and reports[new].version == networks.version
+            is_known = not (self._knocks and old.node) or old.node in (*self._online(), *self._left_at)
+            new = gateways.successor(vnet, old.node, self._online(), reports, self._states.in_maintenance())
+            is_mine = is_known and new == store.node != old.node and reports[new].version == networks.version
             chosen[vnet.name] = Gateway(new, old.term + 1) if is_mine else old
             if is_mine and old.node:
                 lines.append(f"the gateway of network '{vnet.name}' has moved from {old.node} to {new}")
@@ -139,6 +169,14 @@ class Election:
         probes = asyncio.gather(*(asyncio.to_thread(is_free, address) for address in addresses))
         await asyncio.gather(probes, *(ask(node) for node in store.membership.nodes if node != store.node))
         free = frozenset(address for address, is_so in zip(addresses, probes.result(), strict=True) if is_so)
-        if (views, free) != (self._views, self._free):
-            self._views, self._free = views, free
-            self.changed.notify()
+        self._views, self._free = views, free
+
+
+async def _is_up(address: str) -> bool:
+    """Returns whether a node's kernel answers on the API's port."""
+    try:
+        async with asyncio.timeout(KNOCK_S):
+            (await asyncio.open_connection(address, _API_PORT))[1].close()
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return True

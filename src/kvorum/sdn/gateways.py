@@ -43,10 +43,24 @@ def successor(
     def rank(node: str) -> tuple[object, ...]:
         report = reports[node]
         lacks_way_out = vnet.has_way_out and not report.has_way_out
-        drawbacks = (vnet.name in report.troubles, lacks_way_out, node in maintenance)
+        drawbacks = (
+            vnet.name in report.troubles or vnet.name in report.failures,
+            lacks_way_out,
+            node in maintenance,
+        )
         return *drawbacks, vnet.name not in report.serving and node != holder, node != holder, node
 
     return min(nodes, key=rank, default="")
+
+
+def acting(name: str, holder: str, online: Collection[str], serving: Mapping[str, Collection[str]]) -> str:
+    """Returns the node that does a holder's work now. ``serving`` has the gateways of each node that reports.
+
+    A node that has stood in goes on until the holder is back with its pvedaemon.
+    """
+    if holder in online and holder in serving:
+        return holder
+    return min((node for node, names in serving.items() if name in names), default=holder)
 
 
 def without_quorum(vnet: Vnet, views: Mapping[str, View], online: Collection[str]) -> str:
@@ -57,7 +71,7 @@ def without_quorum(vnet: Vnet, views: Mapping[str, View], online: Collection[str
     known = (view.chosen[vnet.name] for view in views.values() if vnet.name in view.chosen)
     holder = max(known, key=lambda gateway: gateway.term, default=Gateway("", 0)).node
     if holder in views or holder in online:
-        return holder
+        return acting(vnet.name, holder, views, {node: view.report.serving for node, view in views.items()})
     if any(view.is_quorate for view in views.values()):
         return ""
     return successor(vnet, "", views, {node: view.report for node, view in views.items()}, ())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import socket
 from collections.abc import Iterator, Sequence
-from ipaddress import IPv4Interface, IPv4Network
+from ipaddress import IPv4Interface
 from pathlib import Path
 
 import msgspec
@@ -14,6 +14,7 @@ from kvorum.core.resolver import Resolver
 from kvorum.core.small_files import text_in
 from kvorum.guests.node_dns import RESOLV_CONF, node_dns
 from kvorum.network import kernel
+from kvorum.network.vnets.model import Networks
 from kvorum.network.vnets.values import Address
 
 DNSMASQ = Path("/usr/sbin/dnsmasq")
@@ -47,6 +48,8 @@ class Host(msgspec.Struct, frozen=True):
     """Whether a program has port 53 on all addresses."""
     listeners: tuple[tuple[str, int], ...] = ()
     """The protocols and ports on which other machines reach the node's programs. Only a survey has them."""
+    name_servers: tuple[str, ...] = ()
+    """The IPv4 addresses of its name servers. Only a survey has them."""
     is_answered: bool = False
     """Whether a machine has the address that a survey has asked about."""
 
@@ -66,14 +69,13 @@ class Host(msgspec.Struct, frozen=True):
 
 
 def read(links: Sequence[kernel.Link], tunnel: str) -> Host:
-    """Returns this node's network, without ``listeners``. Raises ``OSError``."""
+    """Returns this node's network, without what only a survey has. Raises ``OSError``."""
     own = {link.index: link for link in links if not (link.is_vnet or kernel.is_guest_interface(link.name))}
     interfaces = tuple(
         Interface(link.name, link.mtu, link.kind == "bridge", () if link.loopback else _addresses(link))
         for link in own.values()
     )
-    servers = (*Resolver.parse(text_in(RESOLV_CONF)).servers, *node_dns().servers)
-    destinations = {f"{server}/32": "a name server" for server in servers if is_ipv4(server)}
+    destinations = {}
     for network, index in (routes := list(kernel.ipv4_routes())):
         # A VPN replaces the default route with two halves.
         if network.prefixlen > 1 and (index in own or not index):
@@ -90,9 +92,14 @@ def read(links: Sequence[kernel.Link], tunnel: str) -> Host:
     )
 
 
-def listeners(ignored: Sequence[IPv4Network] = ()) -> tuple[tuple[str, int], ...]:
-    """Returns ``Host.listeners``, without those on addresses in the ``ignored`` ranges."""
-    found = set()
+def name_servers() -> tuple[str, ...]:
+    """Returns ``Host.name_servers``."""
+    return tuple(filter(is_ipv4, (*Resolver.parse(text_in(RESOLV_CONF)).servers, *node_dns().servers)))
+
+
+def listeners(networks: Networks) -> tuple[tuple[str, int], ...]:
+    """Returns ``Host.listeners``, without the networks' own dnsmasq."""
+    found, gateways = set(), {each.gateway for vnet in networks.vnets.values() for each in vnet.served}
     for protocol, state in _LISTENING.items():
         lines = (
             line
@@ -104,7 +111,7 @@ def listeners(ignored: Sequence[IPv4Network] = ()) -> tuple[tuple[str, int], ...
             packed = b"".join(bytes.fromhex(text[n : n + 8])[::-1] for n in range(0, len(text), 8))
             address = ipaddress.ip_address(packed)
             is_reached = address.is_unspecified or (address.version == 4 and not address.is_loopback)
-            if is_reached and not any(address in each for each in ignored):
+            if is_reached and address not in gateways:
                 found.add((protocol, int(port, 16)))
     return tuple(sorted(found))
 

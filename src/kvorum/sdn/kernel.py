@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Sequence
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 from kvorum.core import netlink
 from kvorum.core.errors import KvorumError
 from kvorum.firewall import netfilter
 from kvorum.firewall.kernel import run_nft
-from kvorum.network.kernel import Link
+from kvorum.network.kernel import Link, tunnel_peers
 from kvorum.sdn import arp, connections, links, rules
 from kvorum.sdn.plan import Plan
 
@@ -31,8 +31,8 @@ class Kernel:
         """``folder`` has a file while the kernel may have anything, so that the next daemon cleans up."""
         self._record = folder / "forwarding"
         self._forwarding = links.Forwarding(self._record)
-        self._loaded: tuple[str, int | None] | None = None
-        """The last script, and the number of the table that it has made."""
+        self._loaded: tuple[str, object] | None = None
+        """The last script, and what tells that nobody has changed its table."""
         self._targets: connections.Targets = {}
 
     @property
@@ -54,14 +54,17 @@ class Kernel:
         links.remove_others(plan, present)
         self._load_rules(rules.script(plan, guarded))
         by_name, failures = {link.name: link for link in present}, {}
+        peers = tunnel_peers() if any(each.peers for each in plan.bridges.values()) else {}
         for name, bridge in plan.bridges.items():
             try:
-                links.set_up(bridge, by_name)
+                links.set_up(bridge, by_name, peers)
             except (KvorumError, OSError) as error:
                 failures[name] = getattr(error, "strerror", "") or str(error).partition("; ")[0]
-        self._forwarding.start(guarded, (each.vnet.name for each in plan.gateways if each.vnet.served))
+        self._forwarding.start(
+            guarded, {each.vnet.name for each in plan.gateways if each.vnet.served} - failures.keys()
+        )
         links.add_moving(plan, by_name)
-        self._forget_connections(plan)
+        self._forget_connections(plan, present)
         if not (plan.bridges or plan.kept or plan.translations):
             self._record.unlink()
         return failures
@@ -75,14 +78,24 @@ class Kernel:
             arp.announce(interface, address)
 
     def _load_rules(self, script: str) -> None:
-        if self._loaded != (script, netfilter.table_handle(*rules.TABLE.split())):
+        if self._loaded != (script, _fingerprint()):
             run_nft("--file", "-", script=script)
-            self._loaded = script, netfilter.table_handle(*rules.TABLE.split())
+            self._loaded = script, _fingerprint()
 
-    def _forget_connections(self, plan: Plan) -> None:
+    def _forget_connections(self, plan: Plan, before: Sequence[Link]) -> None:
         targets = {(e.forward.protocol, e.forward.port): (e.address, e.port) for e in plan.translations}
         keys = targets.keys() | self._targets.keys()
-        if changed := {key: targets.get(key) for key in keys if targets.get(key) != self._targets.get(key)}:
+        changed = {key: targets.get(key) for key in keys if targets.get(key) != self._targets.get(key)}
+        macs = {link.name: link.mac for link in before}
+        moved = (
+            each.vnet for each in plan.bridges.values() if macs.get(each.vnet.name, each.mac) != each.mac
+        )
+        ranges = [IPv4Network(subnet.network) for vnet in moved for subnet in vnet.served]
+        if changed or ranges:
             with contextlib.suppress(OSError):  # the kernel lacks nf_conntrack_netlink
-                connections.forget_stale(changed, {*plan.nodes.addresses, *plan.moving})
+                connections.forget_stale(changed, plan.entrances, ranges)
         self._targets = targets
+
+
+def _fingerprint() -> object:
+    return netfilter.table_handle(*rules.TABLE.split()), netfilter.rule_count(rules.TABLE)

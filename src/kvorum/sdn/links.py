@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Interface, IPv6Address
 from pathlib import Path
 
@@ -24,6 +24,15 @@ from kvorum.sdn.plan import Bridge, Plan
 SETTINGS = Path("/proc/sys/net")
 _ALL_VLANS = {vlan.DEFAULT_VLAN + 1: rtnetlink.RANGE_BEGIN, vlan.LAST_VLAN: rtnetlink.RANGE_END}
 
+Peers = Mapping[int, Iterable[str]]
+"""The result of ``kernel.tunnel_peers``."""
+
+
+def occupied(links: Sequence[Link]) -> set[str]:
+    """Returns the vnets to which guests are connected."""
+    masters = {link.master for link in links if not link.is_vnet and kernel.is_guest_interface(link.name)}
+    return {link.name for link in links if link.is_vnet and link.index in masters}
+
 
 def uplink_names(vnet: str) -> tuple[str, str, str]:
     """Returns the names of a vnet's VXLAN device, and of its veth pair's inner and outer end.
@@ -36,7 +45,7 @@ def uplink_names(vnet: str) -> tuple[str, str, str]:
 
 def remove_others(plan: Plan, links: Iterable[Link]) -> None:
     """Remove the devices and the moving addresses that a plan lacks."""
-    kept = {name for vnet in plan.kept for name in (vnet, *uplink_names(vnet))}
+    kept = {name for vnet in plan.kept for name in (vnet, *uplink_names(vnet)[1:])}
     for name, bridge in plan.bridges.items():
         vxlan, *pair = uplink_names(name)
         kept |= {name, *([vxlan] if bridge.peers else []), *(pair if bridge.vnet.type == "vlan" else [])}
@@ -44,6 +53,8 @@ def remove_others(plan: Plan, links: Iterable[Link]) -> None:
         for address in map(IPv4Interface, link.moving):
             if plan.moving.get(address.ip) != link.name:
                 rtnetlink.change_address(link.index, address, label=MOVING_LABEL, remove=True)
+        for own in reversed(link.addresses) if link.name in plan.kept else ():
+            rtnetlink.change_address(link.index, own.interface, remove=True)
         if link.is_vnet and link.name not in kept and rtnetlink.index_of(link.name):
             rtnetlink.delete(link.index)
 
@@ -54,7 +65,7 @@ def add_moving(plan: Plan, links: Mapping[str, Link]) -> None:
             rtnetlink.change_address(links[name].index, IPv4Interface(address), label=MOVING_LABEL)
 
 
-def set_up(bridge: Bridge, links: Mapping[str, Link]) -> None:
+def set_up(bridge: Bridge, links: Mapping[str, Link], peers: Peers) -> None:
     """Bring one vnet's devices up to date. What is right stays untouched. May also raise ``GuestError``."""
     vnet = bridge.vnet
     group = ISOLATING_GROUP if vnet.isolates_ports else VNET_GROUP
@@ -83,7 +94,13 @@ def set_up(bridge: Bridge, links: Mapping[str, Link]) -> None:
     is_aware = vnet.is_vlan_aware and not (vnet.type == "vlan" and links[vnet.parent].vlan_aware)
     if own.vlan_aware != is_aware:
         rtnetlink.set_vlan_aware(own.index, is_aware)
-    uplink = _vlan(bridge, links) if vnet.type == "vlan" else _vxlan(bridge, links) if bridge.peers else None
+    uplink = (
+        _vlan(bridge, links)
+        if vnet.type == "vlan"
+        else _vxlan(bridge, links, peers)
+        if bridge.peers
+        else None
+    )
     if uplink and (uplink.master != own.index or not uplink.up or own.vlan_aware != is_aware):
         _set(f"ipv6/conf/{uplink.name}/disable_ipv6", 1)
         rtnetlink.change(uplink.index, master=own.index, mtu=bridge.mtu, up=True)
@@ -97,7 +114,7 @@ def set_up(bridge: Bridge, links: Mapping[str, Link]) -> None:
         rtnetlink.change_address(own.index, address)
 
 
-def _vxlan(bridge: Bridge, links: Mapping[str, Link]) -> Link:
+def _vxlan(bridge: Bridge, links: Mapping[str, Link], peers: Peers) -> Link:
     vnet, name = bridge.vnet, uplink_names(bridge.vnet.name)[0]
     link = links.get(name)
     if link is not None and link.is_vnet and link.tunnel != (vnet.tag, vnet.port, str(bridge.local or "")):
@@ -107,7 +124,7 @@ def _vxlan(bridge: Bridge, links: Mapping[str, Link]) -> Link:
         anywhere = ipaddress.ip_address(0) if bridge.peers[0].version == 4 else IPv6Address(0)
         rtnetlink.add_vxlan(name, VNET_GROUP, vnet.tag, vnet.port, bridge.local or anywhere)
         link = Link(rtnetlink.index_of(name), name, up=False)
-    present = set(map(ipaddress.ip_address, kernel.tunnel_peers(link.index)))
+    present = set(map(ipaddress.ip_address, peers.get(link.index, ())))
     for peer in present.symmetric_difference(bridge.peers):
         rtnetlink.change_peer(link.index, peer, remove=peer in present)
     return link

@@ -37,6 +37,7 @@ from kvorum.sdn.dnsmasq import Servers
 from kvorum.sdn.election import Election
 from kvorum.sdn.host import Host
 from kvorum.sdn.kernel import Kernel
+from kvorum.sdn.links import occupied
 from kvorum.sdn.plan import Plan
 from kvorum.store import Edit, Store
 
@@ -69,6 +70,8 @@ class NetworkLoader:
         self._repeat_at: float | None = None
         self._unusable: dict[str, str] = {}
         self._is_failing = False
+        self._listeners: tuple[float, object, set[tuple[str, int]]] = (0.0, None, set())
+        """When, and for which forwards, the node's open ports were read."""
         on = [store.on_files("sdn/", "corosync.conf"), store.watch_membership, store.on_published(stored.KEY)]
         on += [election.changed.watch, *([kernel.changes, netfilter.changes] if system else [])]
         self._reconciler = Reconciler("networks", self._follow, on=on, pause_s=0.05)
@@ -94,9 +97,13 @@ class NetworkLoader:
 
     async def admit(self, key: str, bridge: str) -> None:
         """Wait until a card's network is up. Raises ``GuestError`` if this node can't offer it."""
-        if bridge not in stored.named(self._store):
+        if bridge not in stored.named(self._store) and bridge not in self.plan.kept:
             return
-        await self.sync()
+        is_current = (
+            self.report.version == stored.applied(self._store).version and bridge in self.plan.bridges
+        )
+        if not (is_current and bridge not in self._unusable and rtnetlink.index_of(bridge)):
+            await self.sync()
         if refusal := self._unusable.get(bridge):
             raise GuestError(f"{key}: {refusal}")
 
@@ -145,12 +152,14 @@ class NetworkLoader:
             faults={each.name: text for each in here if (text := checks.fault(each, node, own))},
             troubles={each.name: text for each in here if (text := checks.trouble(each, node, own))},
             overlapping=tuple(each.name for each in here if checks.overlap(each, node, own)),
+            taken=await self._taken(networks),
         )
         leases = None
         with contextlib.suppress(KvorumError):  # it is in the list of problems
             leases = stored.leases(store)
         cluster = self._cluster(networks, report, present)
-        self.plan = plan.make(networks, leases or Leases(), stored.forwards(store), cluster, own)
+        made = (networks, leases or Leases(), stored.forwards(store), cluster, own)
+        self.plan = await asyncio.to_thread(plan.make, *made)
         failed, failures = await self._set_up(*system, present, leases) if system else ({}, {})
         faults = {
             name: f"network '{name}' can't be set up on node {node} ({cause}); "
@@ -162,6 +171,14 @@ class NetworkLoader:
             report, faults=report.faults | faults, failures=failures, serving=serving
         )
         self._is_failing = bool(failed or failures or report.troubles)
+
+    async def _taken(self, networks: Networks) -> tuple[str, ...]:
+        """Returns ``Report.taken``. Reading all sockets takes time, so the list is kept for a while."""
+        if not (self._system and (wanted := stored.forwards(self._store))):
+            return ()
+        if clock.now() > self._listeners[0] + LOOK_S / 2 or wanted is not self._listeners[1]:
+            self._listeners = clock.now(), wanted, set(await asyncio.to_thread(host.listeners, networks))
+        return tuple(each.id for each in wanted if (each.protocol, each.port) in self._listeners[2])
 
     async def _set_up(
         self, system: Kernel, servers: Servers, present: list[links.Link], leases: Leases | None
@@ -208,6 +225,7 @@ class NetworkLoader:
             stored.nodes(self._reports, named.peers),
             self._election.gateways(networks, serving),
             self._election.contested(networks, held),
+            occupied(present),
         )
 
     async def _look(self) -> tuple[Host, list[links.Link], tuple[str, ...]]:
@@ -235,15 +253,23 @@ class NetworkLoader:
         return self._resolved.get(name, "")
 
     def _find_unusable(self, networks: Networks) -> dict[str, str]:
-        node, found = self._store.node, {}
+        node = self._store.node
+        found = {
+            name: f"network '{name}' is no longer in force; apply it with 'pvesh set /cluster/sdn', "
+            "or make it again"
+            for name in self.plan.kept
+        }
         for name in stored.named(self._store):
-            if (vnet := networks.vnets.get(name)) is None:
-                found[name] = f"network '{name}' is not applied yet; run 'pvesh set /cluster/sdn'"
-            elif vnet.refusal:
+            vnet = networks.vnets.get(name)
+            if vnet and not vnet.refusal:
+                if not vnet.is_on(node):
+                    found[name] = (
+                        f"node {node} lacks network '{name}'; add the node to the zone '{vnet.zone}'"
+                    )
+            elif rtnetlink.index_of(name):
+                continue  # the administrator may have made a bridge by hand in place of such a network
+            elif vnet:
                 found[name] = f"network '{name}' has no effect, because {vnet.refusal}"
-            elif not vnet.is_on(node):
-                found[name] = f"node {node} lacks network '{name}'; add the node to the zone '{vnet.zone}'"
-        # The administrator may have made a bridge by hand in place of such a network.
-        return {
-            name: text for name, text in found.items() if not rtnetlink.index_of(name)
-        } | self.report.faults
+            else:
+                found[name] = f"network '{name}' is not applied yet; run 'pvesh set /cluster/sdn'"
+        return found | self.report.faults

@@ -41,6 +41,8 @@ class Translation:
     port: int
     hides_client: bool = False
     """Whether the answers come back only if the connection seems to come from this node."""
+    is_taken: bool = False
+    """Whether a program of this node has the port, and so gets the connections to its addresses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +51,10 @@ class Plan:
 
     bridges: Mapping[str, Bridge] = field(default_factory=dict)
     kept: frozenset[str] = frozenset()
-    """The vnets with a fault. Their devices stay as they are, for the guests that run."""
+    """The bridges that should go, but still have guests. They stay, cut off from the node."""
     translations: tuple[Translation, ...] = ()
-    nodes: isolation.Nodes = field(default_factory=isolation.Nodes)
+    entrances: frozenset[IPv4Address] = frozenset()
+    """The cluster's addresses that answer for the forwards."""
     moving: Mapping[IPv4Address, str] = field(default_factory=dict)
     """The addresses that move with this node's gateways, and their interfaces."""
 
@@ -81,6 +84,8 @@ class Cluster:
     """The node that is each private network's gateway now."""
     contested: Collection[IPv4Address] = ()
     """The moving addresses that another machine may have."""
+    occupied: Collection[str] = ()
+    """The vnets' bridges on this node to which guests are connected."""
 
 
 def make(
@@ -88,29 +93,24 @@ def make(
 ) -> Plan:
     """Returns the plan of ``cluster.node``."""
     node, bridges, moving = cluster.node, {}, {}
-    report = cluster.reports[node]
+    report, shared = cluster.reports[node], isolation.shared_steps(networks, cluster.nodes)
     for name, vnet in networks.vnets.items():
         if vnet.is_on(node) and not checks.fault(vnet, node, host):
             is_chosen = cluster.gateways.get(name) == node and name not in report.overlapping
-            bridges[name] = bridge = _bridge(
-                vnet, vnet.type == "simple" or is_chosen, networks, cluster, host
-            )
-            is_free = vnet.address not in (*cluster.contested, *cluster.nodes.addresses)
-            if (
-                bridge.is_gateway
-                and (address := vnet.address)
-                and is_free
-                and (link := host.neighbour_of(address))
-            ):
+            bridges[name] = bridge = _bridge(vnet, vnet.type == "simple" or is_chosen, shared, cluster, host)
+            address = vnet.address if bridge.is_gateway else None
+            is_free = address not in cluster.contested and address not in cluster.nodes.addresses
+            if address and is_free and (link := host.neighbour_of(address)):
                 moving[address] = link.name
-    kept = frozenset(
-        name for name, vnet in networks.vnets.items() if vnet.is_on(node) and vnet.type == "vlan"
-    )
     found = (_translation(each, networks, leases, bridges, cluster, host) for each in forwards)
-    return Plan(bridges, kept - bridges.keys(), tuple(filter(None, found)), cluster.nodes, moving)
+    entrances = cluster.nodes.addresses | {each.address for each in networks.private if each.address}
+    kept = frozenset(cluster.occupied).difference(bridges)
+    return Plan(bridges, kept, tuple(filter(None, found)), entrances, moving)
 
 
-def _bridge(vnet: Vnet, is_gateway: bool, networks: Networks, cluster: Cluster, host: Host) -> Bridge:
+def _bridge(
+    vnet: Vnet, is_gateway: bool, shared: Mapping[isolation.Why, isolation.Step], cluster: Cluster, host: Host
+) -> Bridge:
     is_gateway = is_gateway and bool(vnet.routed)
     mac = vnet.gateway_mac if is_gateway else derived_mac(f"{cluster.node} {vnet.name}")
     parent, local = host.interface(vnet.parent), checks.tunnel_end(vnet, host)
@@ -126,7 +126,7 @@ def _bridge(vnet: Vnet, is_gateway: bool, networks: Networks, cluster: Cluster, 
         is_gateway,
         local,
         tuple(sorted({end for end in peers if end.version == version}, key=int)),
-        isolation.steps(vnet, networks, cluster.nodes) if is_gateway and vnet.is_private else (),
+        isolation.steps(vnet, shared) if is_gateway and vnet.is_private else (),
     )
 
 
@@ -141,16 +141,20 @@ def _translation(
     """The gateway sends a connection to the guest. Every other node passes it on to the gateway's node."""
     if forward.refusal(networks) or not (target := forward.target(networks, leases)):
         return None
-    vnet, lease = target
+    (vnet, lease), is_taken = target, forward.id in cluster.reports[cluster.node].taken
     if vnet.name in bridges and bridges[vnet.name].is_gateway:
-        return Translation(forward, IPv4Address(lease.address), forward.to_port, not vnet.has_way_out)
+        return Translation(
+            forward, IPv4Address(lease.address), forward.to_port, not vnet.has_way_out, is_taken
+        )
     gateway = cluster.gateways.get(vnet.name, "")
     if gateway == cluster.node or (report := cluster.reports.get(gateway)) is None:
+        return None
+    if forward.id in report.taken:  # that program may trust this node, or listen only on the cluster's link
         return None
     near = (each for each in (IPv4Interface(text).ip for text in report.addresses) if host.neighbour_of(each))
     others = (each for each in near if not host.owner_of(each))  # each node with Docker has 172.17.0.1
     address = IPv4Address(report.tunnel) if is_ipv4(report.tunnel) else next(others, None)
-    return Translation(forward, address, forward.port, hides_client=True) if address else None
+    return Translation(forward, address, forward.port, True, is_taken) if address else None
 
 
 def tunnels(addresses: Mapping[str, str], reports: Mapping[str, Report]) -> dict[str, Address]:

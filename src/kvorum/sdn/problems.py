@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Iterator, Mapping
-from ipaddress import IPv4Network
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
@@ -14,7 +12,7 @@ from kvorum.network.host import NetworkHost
 from kvorum.network.vnets import stored
 from kvorum.network.vnets.model import Networks
 from kvorum.node.network_problems import is_blocked
-from kvorum.sdn import changes, checks, host
+from kvorum.sdn import changes, checks
 from kvorum.sdn.leases import Follower
 from kvorum.sdn.loader import NetworkLoader
 from kvorum.store import Store
@@ -29,26 +27,22 @@ async def find(
     store, report = registry.store, loader.report
     node, networks = store.node, stored.applied(store)
     found = [*_of_files(store, networks), *_of_guests(registry, loader, follower)]
+    served = {name for each in stored.reports(store).values() for name in each.serving}
     for name, text in (report.troubles | report.failures | report.faults).items():
-        is_working = name not in report.faults and name not in report.failures and name not in report.serving
-        severity = Severity.WARNING if is_working else Severity.ERROR
-        found.append(_problem("network-unfit", severity, Object.node(node), text, network=name, node=node))
-    if system and (translations := loader.plan.translations):
-        listeners = await asyncio.to_thread(host.listeners, guests_ranges(networks))
-        for forward in (each.forward for each in translations):
-            if text := checks.taken_port(forward, node, listeners):
-                text = f"the forward to {registry.label(forward.vmid)} has no effect, because {text}"
-                found.append(
-                    _problem("forward-unusable", Severity.ERROR, Object.node(node), text, port=forward.port)
-                )
+        is_spare = name in served and name not in report.serving and name not in report.faults
+        severity = Severity.WARNING if is_spare else Severity.ERROR
+        found.append(
+            Problem("network-unfit", severity, Object.node(node), *_told(text, network=name, node=node))
+        )
+    for forward in (each for each in stored.forwards(store) if each.id in report.taken):
+        cause = checks.taken_port(forward, node, [(forward.protocol, forward.port)])
+        told = _told(
+            f"the forward to {registry.label(forward.vmid)} has no effect, because {cause}", port=forward.port
+        )
+        found.append(Problem("forward-unusable", Severity.ERROR, Object.node(node), *told))
     if system and loader.plan.routes:
         found += _blocked(node, loader, await system.routed_rules())
     return found
-
-
-def guests_ranges(networks: Networks) -> list[IPv4Network]:
-    """Returns the ranges in which only dnsmasq listens."""
-    return [IPv4Network(each.network) for vnet in networks.vnets.values() for each in vnet.served]
 
 
 def _of_files(store: Store, networks: Networks) -> Iterator[Problem]:
@@ -57,12 +51,14 @@ def _of_files(store: Store, networks: Networks) -> Iterator[Problem]:
         stored.leases(store)
     except KvorumError as error:
         errors += [str(error)] if networks.vnets else []
-    yield from (_problem("network-file-damaged", Severity.ERROR, Object.cluster(), text) for text in errors)
+    yield from (
+        Problem("network-file-damaged", Severity.ERROR, Object.cluster(), *_told(text)) for text in errors
+    )
     troubles = stored.forward_troubles(store)
     for forward in (each for each in stored.forwards(store) if each.id in troubles):
         port = f"{forward.protocol.upper()} port {forward.port}"
         text = f"the forward of {port} has no effect, because {troubles[forward.id]}"
-        yield _problem("forward-unusable", Severity.WARNING, Object.cluster(), text, port=forward.port)
+        yield Problem("forward-unusable", Severity.WARNING, Object.cluster(), *_told(text, port=forward.port))
 
 
 def _of_guests(registry: Registry, loader: NetworkLoader, follower: Follower) -> Iterator[Problem]:
@@ -70,14 +66,18 @@ def _of_guests(registry: Registry, loader: NetworkLoader, follower: Follower) ->
     if unusable := {
         name: text for name, text in loader.unusable().items() if name not in loader.report.faults
     }:
-        for name, guests in changes.users(registry.store).items():
-            own = (vmid for vmid, node in guests.items() if node == registry.store.node and name in unusable)
-            refusals |= dict.fromkeys(own, unusable[name])
+        users = changes.users(registry.store)
+        for name, text in unusable.items():
+            refusals |= {
+                vmid: text for vmid, node in users.get(name, {}).items() if node == registry.store.node
+            }
     for vmid, text in sorted(refusals.items()):
         with contextlib.suppress(KvorumError):  # it has just left
             if not (config := registry.config(vmid)).template and not config.lock:
                 text = f"{config.label} can't start: {text}"
-                yield _problem("guest-network-unusable", Severity.ERROR, Object.guest(vmid), text, vmid=vmid)
+                yield Problem(
+                    "guest-network-unusable", Severity.ERROR, Object.guest(vmid), *_told(text, vmid=vmid)
+                )
 
 
 def _blocked(node: str, loader: NetworkLoader, rules: Mapping[str, str]) -> Iterator[Problem]:
@@ -103,8 +103,8 @@ def _blocked(node: str, loader: NetworkLoader, rules: Mapping[str, str]) -> Iter
         )
 
 
-def _problem(code: str, severity: Severity, object: Object, text: str, **values: str | int) -> Problem:
-    """``text`` says what is wrong, and after its last semicolon what to do."""
+def _told(text: str, **values: str | int) -> tuple[str, str, dict[str, str | int]]:
+    """Returns an entry's message, remedy and values. After its last semicolon, ``text`` says what to do."""
     reason, _, remedy = text.rpartition("; ")
     message, advice = (f"{each[0].upper()}{each[1:]}." for each in (reason, remedy))
-    return Problem(code, severity, object, message, advice, {**values, "reason": reason, "remedy": remedy})
+    return message, advice, {**values, "reason": reason, "remedy": remedy}

@@ -17,11 +17,20 @@ from kvorum.sdn.plan import Bridge, Plan
 TABLE = "inet kvorum_sdn"
 _HOOKS = {
     "input": "filter hook input priority -10",
+    "sent": "filter hook output priority -10",
     "forward": "filter hook forward priority -10",
     "prerouting": "nat hook prerouting priority -110",
     "output": "nat hook output priority -110",
     "postrouting": "nat hook postrouting priority 90",
 }
+_OPEN, _OPENED = "ct label set 77", "ct label 77"
+"""Marks a connection that the node or a guest has really opened.
+
+Where bridged frames are tracked, a guest can forge the first packet of a connection from any address. Its own
+packets would then count as answers.
+"""
+_SERVERS_PORTS, _SPARE_PORTS = "{ 1-32767, 51820 }", "61000-65535"
+"""NAT keeps a guest's source port if it can. For UDP, that would take packets from the node's own servers."""
 _PLAIN_NAME = re.compile(r"[-_.@:a-zA-Z0-9]{1,15}")
 
 
@@ -31,7 +40,7 @@ def script(plan: Plan, guarded: Collection[str] = ()) -> str:
     ``guarded`` are the node's own interfaces that forward packets only for the sake of the networks.
     """
     chains: dict[str, Iterable[str]] = {"input": _input(plan)}
-    if plan.gateways or plan.translations:
+    if plan.gateways or plan.kept or plan.translations:
         chains |= {"forward": _forward(plan, guarded), "forwarded": _forwarded(plan)}
         chains |= {"postrouting": _postrouting(plan)}
     if plan.translations:
@@ -39,9 +48,13 @@ def script(plan: Plan, guarded: Collection[str] = ()) -> str:
     for bridge in (each for each in plan.gateways if each.vnet.is_private):
         name = bridge.vnet.name
         chains |= {f"input-{name}": _to_node(bridge), f"from-{name}": _from(bridge)}
+    if ranges := [
+        each.network for bridge in plan.gateways if bridge.vnet.is_private for each in bridge.vnet.served
+    ]:
+        chains["sent"] = [f"ip daddr {_set(ranges)} ct direction original {_OPEN}"]
     lines = [f"add table {TABLE}", f"delete table {TABLE}"]
-    if plan.bridges or plan.translations:
-        lines += [f"add table {TABLE}"]
+    if plan.bridges or plan.kept or plan.translations:
+        lines += [f"add table {TABLE}", *_shared_sets(plan)]
         for name in chains:
             lines += [
                 f"add chain {TABLE} {name}" + (f" {{ type {_HOOKS[name]}; }}" if name in _HOOKS else "")
@@ -55,14 +68,25 @@ def can_name(interface: str) -> bool:
     return _PLAIN_NAME.fullmatch(interface) is not None
 
 
+def _shared_sets(plan: Plan) -> Iterator[str]:
+    """Yields the sets of the steps that all private networks have in common."""
+    steps = {step.why: step for bridge in plan.gateways for step in bridge.steps if step.is_shared}
+    for step in steps.values():
+        elements = f"elements = {_set(step.destinations)}"
+        yield f"add set {TABLE} {step.why} {{ type ipv4_addr; flags interval; {elements}; }}"
+
+
 def _input(plan: Plan) -> Iterator[str]:
+    if plan.kept:
+        yield f"iifname {_names(sorted(plan.kept))} drop"
+    for port in sorted({each.vnet.port for each in plan.bridges.values() if each.peers}):
+        yield f"udp dport {port} iifname {_names(plan.bridges)} drop"
     for bridge in (each for each in plan.bridges.values() if each.peers):
         ip, other = ("ip", "ipv6") if bridge.peers[0].version == 4 else ("ip6", "ipv4")
         # The identifier follows UDP's header and VXLAN's flags (RFC 7348). Other programs may use others.
         tunnel = f"udp dport {bridge.vnet.port} @th,96,24 {bridge.vnet.tag}"
         yield f"{tunnel} {ip} saddr != {_set(bridge.peers)} drop"
         yield f"{tunnel} meta nfproto {other} drop"
-        yield f"{tunnel} iifname {_names(plan.bridges)} drop"
     for bridge in (each for each in plan.bridges.values() if each.vnet.is_private):
         name = bridge.vnet.name
         yield f'iifname "{name}" {f"jump input-{name}" if bridge.is_gateway else "drop"}'
@@ -78,7 +102,7 @@ def _to_node(bridge: Bridge) -> Iterator[str]:
     if bridge.vnet.served:
         yield "udp sport 68 udp dport 67 accept"
         yield f"ip saddr != {_ranges(bridge)} drop"
-        yield "ct state established,related ct direction reply accept"
+        yield f"{_OPENED} ct direction reply accept"
         yield f"ip daddr {_gateways(bridge)} meta l4proto {{ tcp, udp }} th dport 53 accept"
         yield f"ip daddr {_gateways(bridge)} icmp type echo-request accept"
         if single := [each for each in bridge.vnet.allowed if each.num_addresses == 1]:
@@ -87,7 +111,8 @@ def _to_node(bridge: Bridge) -> Iterator[str]:
 
 
 def _forward(plan: Plan, guarded: Collection[str]) -> Iterator[str]:
-    yield from (f'iifname "{name}" oifname "{name}" accept' for name in plan.bridges)
+    yield from (f'iifname "{name}" oifname "{name}" accept' for name in (*plan.bridges, *sorted(plan.kept)))
+    yield from (f'{side} "{name}" drop' for name in sorted(plan.kept) for side in ("iifname", "oifname"))
     routed = [each.vnet.name for each in plan.gateways]
     for port, peers in _tunnels(plan).items():  # NAT would give a guest a peer's address
         yield from (
@@ -106,8 +131,9 @@ def _forward(plan: Plan, guarded: Collection[str]) -> Iterator[str]:
     yield "jump forwarded"
     if private:
         names = _names(each.vnet.name for each in private)
-        yield f"oifname {names} ct state established,related ct direction reply accept"
+        yield f"oifname {names} {_OPENED} ct direction reply accept"
         yield f"oifname {names} drop"
+        yield f"iifname {names} ct direction original {_OPEN}"
     for name in sorted(guarded):
         yield f'iifname "{name}" oifname != {_names([name, *routed])} drop'
 
@@ -121,7 +147,8 @@ def _from(bridge: Bridge) -> Iterator[str]:
     yield "ct state invalid drop"  # NAT would skip such a packet, and leak its private address
     yield "jump forwarded"
     for step in bridge.steps:
-        yield f"ip daddr {_set(step.destinations)} {'return' if step.accepts else 'drop'}"
+        destinations = f"@{step.why}" if step.is_shared else _set(step.destinations)
+        yield f"ip daddr {destinations} {'return' if step.accepts else 'drop'}"
 
 
 def _forwarded(plan: Plan) -> Iterator[str]:
@@ -134,19 +161,26 @@ def _forwarded(plan: Plan) -> Iterator[str]:
 def _prerouting(plan: Plan) -> Iterator[str]:
     if passing := [name for name, each in plan.bridges.items() if not each.is_gateway]:
         yield f"iifname {_names(passing)} return"
+    for bridge in (each for each in plan.gateways if each.vnet.is_private and each.vnet.served):
+        # With a forged client, a forward's guest could send its "answers" anywhere.
+        yield f'iifname "{bridge.vnet.name}" ip saddr != {_ranges(bridge)} return'
     yield from _spare_gateways(plan)
     if plan.moving:
         yield f"ip daddr {_set(plan.moving)} goto forwards"
     # A program of the node keeps its port, also if it starts after the forward was made.
     yield from (f"socket wildcard {is_wildcard} return" for is_wildcard in (0, 1))
     yield "fib daddr type local goto forwards"
-    if plan.gateways and plan.nodes.addresses:
+    if plan.gateways and plan.entrances:
         routed = _names(each.vnet.name for each in plan.gateways)
-        yield f"iifname {routed} ip daddr {_set(sorted(plan.nodes.addresses))} goto forwards"
+        yield f"iifname {routed} ip daddr {_set(sorted(plan.entrances))} goto forwards"
 
 
 def _output(plan: Plan) -> Iterator[str]:
     yield from _spare_gateways(plan)
+    if plan.moving:
+        yield f"ip daddr {_set(plan.moving)} goto forwards"
+    for forward in (each.forward for each in plan.translations if each.is_taken):
+        yield f"{forward.protocol} dport {forward.port} return"
     yield "ip daddr != 127.0.0.0/8 fib daddr type local goto forwards"
 
 
@@ -166,7 +200,9 @@ def _postrouting(plan: Plan) -> Iterator[str]:
     for bridge in plan.gateways:
         name, vnet = bridge.vnet.name, bridge.vnet
         if ranges := [each.network for each in vnet.served if each.snat or vnet.is_private]:
-            yield f'iifname "{name}" ip saddr {_set(ranges)} oifname != "{name}" masquerade'
+            leaving = f'iifname "{name}" ip saddr {_set(ranges)} oifname != "{name}"'
+            yield f"{leaving} udp sport {_SERVERS_PORTS} masquerade to :{_SPARE_PORTS}"
+            yield f"{leaving} masquerade"
         if vnet.served and plan.translations:  # the guest would answer its neighbour directly
             yield f'ip saddr {_ranges(bridge)} oifname "{name}" ct status dnat masquerade'
     for protocol in ("tcp", "udp"):

@@ -104,12 +104,12 @@ def networks(base: Base) -> Part:
 
     add, store, systemd = base.services.add, base.store, base.machine.systemd
     manager = base.services.get(GuestManager)
-    election = add(Election, Election(store, base.peers, partial(base.cluster_log.note, ROOT)))
+    election = add(Election, Election(store, base.peers, partial(base.cluster_log.note, ROOT), bool(systemd)))
     system = (Kernel(base.paths.run / "sdn"), Servers(systemd)) if systemd else None
     loader = add(
         NetworkLoader, NetworkLoader(store, system, election, manager.starter.card_filter.changed.notify)
     )
-    follower = add(Follower, Follower(manager.registry))
+    follower = add(Follower, Follower(manager))
     host = base.services.get(NetworkHost) if systemd else None
     guests = store.on_files("sdn/", *(each.config_folder(store.node) for each in GuestType))
     find = partial(problems.find, loader, follower, manager.registry, host)

@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from ipaddress import IPv4Address, ip_address
 from pathlib import Path
 
@@ -31,6 +32,7 @@ from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.ipam import Lease, Leases
 from kvorum.sdn import host, plan
 from kvorum.sdn.kernel import Kernel
+from kvorum.sdn.links import occupied
 
 NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -192,7 +194,9 @@ class Site:
         gateways = dict.fromkeys(self.networks.vnets, self.gateway)
         for name, node in sorted(self.nodes.items(), key=lambda each: each[0] == self.gateway):
             with node.with_sysfs():
-                cluster = plan.Cluster(name, reports, ends, stored.nodes(reports), gateways)
+                cluster = plan.Cluster(
+                    name, reports, ends, stored.nodes(reports), gateways, (), occupied(kernel.read())
+                )
                 own = host.read(kernel.read(), self.tunnels[name])
                 made = plan.make(self.networks, Leases(tuple(self.leases)), self.forwards, cluster, own)
                 assert not (failures := self.kernels[name].load(made, kernel.read())), failures
@@ -207,7 +211,7 @@ class Site:
             f"ip link set eth0 mtu 1400 up; ip address add {address}/24 dev eth0; "
             f"ip route add default via {gateway}"
         )
-        self.leases.append(Lease(bridge, f"{gateway[:-1]}0/24", IPv4Address(address), "", vmid))
+        self.leases.append(Lease(bridge, f"{gateway[:-1]}0/24", IPv4Address(address), "any", vmid))
         return guest
 
     def plug(self, node: str, vmid: int, bridge: str, **options: str) -> None:
@@ -252,6 +256,16 @@ def isolation(folder: Path, bridges: str) -> None:
         "the node is no router between its own networks"
     )
     _only_peers_send_vxlan(site, near)
+    _forged_openings_open_nothing(site, near, far)
+    with n1.listen(51820, socket.SOCK_DGRAM) as own, router.listen(7000, socket.SOCK_DGRAM) as peer:
+        with near.listen(51820, socket.SOCK_DGRAM) as rival:
+            rival.sendto(b"x", (OUTSIDE, 7000))
+            assert peer.recvfrom(9)[1][1] != 51820, "NAT leaves the node its servers' ports"
+        peer.sendto(b"x", ("198.18.10.1", 51820))
+        assert arrives(own)
+    n1.run("nft flush table inet kvorum_sdn")
+    site.load()
+    assert is_blocked(near, "198.18.10.1", n1)
 
     site.apply(
         private("lab", 0, "kvorum-allow 198.18.0.0/20,198.18.10.2,10.7.0.0/16", nat=False),
@@ -264,11 +278,40 @@ def isolation(folder: Path, bridges: str) -> None:
     with stranger.listen(7000, socket.SOCK_DGRAM) as receiver:
         _tunnel(near, "198.18.10.2", 8, "10.7.1.255")
         assert not arrives(receiver, BLOCKED_S), "NAT makes no guest a peer"
+    site.apply()  # as if the file were lost
+    assert is_blocked(near, "198.18.10.1", n1) and is_blocked(near, OUTSIDE, router)
+    site.apply(private("lab", 0))
+    seen_as(near, "10.7.0.101", 80, far)
+    for node in (n1, n2):
+        node.run("for card in $(ip -o link | grep -o 'veth10.i0'); do ip link delete $card; done")
     site.apply()
     traces = (
         "nft list tables; ip -o link show group 27510; grep -l 1 /proc/sys/net/ipv4/conf/*/forwarding; true"
     )
     assert [node.run(f"set +e; {traces}") for node in (n1, n2)] == ["", ""]
+
+
+def _forged_openings_open_nothing(site: Site, guest: Machine, neighbour: Machine) -> None:
+    """A guest forges the first packet of a connection, so that its own packet looks like the answer."""
+    site.forwards = [Forward("udp", 7001, 100, 7002)]
+    site.load()
+    n1 = site.nodes["n1"]
+    for victim, server, first_hop in (
+        ("198.18.10.1", n1, ("10.7.0.101", 7002)),
+        ("10.7.0.1", n1, ("10.7.0.101", 7002)),
+        (ROUTER, site.router, ("198.18.10.1", 7001)),
+    ):
+        with guest.open(socket.SOCK_DGRAM) as forger, server.listen(7000, socket.SOCK_DGRAM) as receiver:
+            sender = guest if first_hop[1] == 7001 else neighbour
+            with sender.listen(7002, socket.SOCK_DGRAM) as answering:
+                forger.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+                forger.bind((victim, 7000))
+                forger.sendto(b"x", first_hop)
+                arrives(answering, BLOCKED_S)
+                answering.sendto(b"x", (victim, 7000))
+            assert not arrives(receiver, BLOCKED_S), victim
+    site.forwards = []
+    site.load()
 
 
 def _tunnel(sender: Machine, node: str, vni: int, broadcast: str) -> None:
@@ -329,6 +372,14 @@ def forwards(folder: Path, bridges: str) -> None:
                     f"a steady flow to {address} follows to {vmid} through {gateway}"
                 )
             assert seen_as(near, OUTSIDE, 80, router) == f"198.18.10.{gateway[1]}"
+        for gateway in ("n2", "n1"):  # n2 has so far only bridged this flow
+            with router.listen(7000, socket.SOCK_DGRAM) as outside:
+                receivers[101].sendto(b"x", (OUTSIDE, 7000))
+                outside.recv(9)
+                site.gateway = gateway
+                site.load()
+                receivers[101].sendto(b"x", (OUTSIDE, 7000))
+                assert outside.recvfrom(9)[1][0] == f"198.18.10.{gateway[1]}"
         del site.forwards[1]
         site.load()
         flow.sendto(b"x", (MOVING, 53))
@@ -411,6 +462,11 @@ def filtered(folder: Path) -> None:
         machine.enter()
         run_nft("--file", "-", script=nft.script(None, {nft.GUEST_TABLE: table}))
     assert is_blocked(site.router, "198.18.10.1", guest)
+    others = [site.guest(name, 101 + n, "lab", f"10.7.0.{101 + n}") for n, name in enumerate(("n2", "n1"))]
+    own, site.leases[0] = site.leases[0], replace(site.leases[2], vmid=100)
+    _forged_openings_open_nothing(site, others[1], others[0])
+    site.leases[0], site.forwards = own, [Forward("tcp", 8080, 100, 80)]
+    site.load()
     for target in ("n2", "n1", "n2"):
         with site.router.listen(80) as outside, guest.listen(80) as inside:
             download = connected(guest, OUTSIDE, 80, outside)[::-1]

@@ -162,8 +162,8 @@ def test_ansible_manages_zones_vnets_and_subnets(site: Site) -> None:
         "10.7.0.1",
         "10.7.1.1",
     ]
+    site.play_twice(*(("proxmox_subnet", {**each, "state": "absent"}) for each in (subnet, bare)))
     site.play_twice(
-        *(("proxmox_subnet", {**each, "state": "absent"}) for each in (subnet, bare)),
         *(("proxmox_vnet", {"vnet": name, "state": "absent"}) for name in ("web", "wide")),
         *(("proxmox_zone", {"zone": name, "state": "absent"}) for name in ("nat", "far")),
     )

@@ -139,7 +139,9 @@ def test_other_changes_and_a_daemons_restart_lose_no_packet(site: Site) -> None:
     pings = "".join(f"ping -q -i 0.02 {host} >/tmp/{n} 2>&1 & " for n, host in enumerate(("web", OUTSIDE)))
     site.inside("n1", CT, f"exec </dev/null >/dev/null 2>&1; {pings}")
     site.sh("n1", "pvecm network create third; pvecm network set third --mtu 1300; pvesh set /cluster/sdn")
-    site.sh("n1", "systemctl restart pvedaemon; pvecm network remove third")
+    site.sh("n1", "systemctl restart pvedaemon; pvecm network remove third; systemctl restart pve-cluster")
+    site.settled()
+    assert site.networks("n2")["lab"]["gateway-node"] == "n1"
     site.inside("n1", CT, "killall -INT ping; sleep 1")
     for number in (0, 1):
         sent, received = (

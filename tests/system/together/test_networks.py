@@ -11,7 +11,11 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core import features
 from kvorum.core.errors import Conflict, KvorumError, PermissionDenied
+from kvorum.guests.registry import Registry
 from kvorum.network.vnets import config, ipam, stored
+from kvorum.sdn.leases import Follower
+from kvorum.sdn.loader import NetworkLoader
+from kvorum.sdn.problems import find
 from kvorum.store import Edit
 
 NETWORKS, FORWARDS, SDN = "/kvorum/cluster/networks", "/kvorum/cluster/forwards", "/cluster/sdn"
@@ -32,8 +36,8 @@ def gateways(cluster: ThreeNodes) -> list[str]:
     return [node for node, report in stored.reports(cluster["n3"].store).items() if "lab" in report.serving]
 
 
-async def problems(cluster: ThreeNodes) -> dict[str, str]:
-    rows = await cluster.call("POST", "/cluster/problems")
+async def problems(cluster: ThreeNodes, node: str = "n1") -> dict[str, str]:
+    rows = await cluster.call("POST", "/cluster/problems", on=node)
     return {
         row["code"]: row["message"] for row in rows if "network" in row["code"] or "forward" in row["code"]
     }
@@ -62,7 +66,8 @@ async def test_a_guest_keeps_address_name_and_forward_and_a_clone_gets_its_own(
     assert cluster.config(101).text("ipconfig0") == "ip=dhcp"
     with pytest.raises(KvorumError, match="net0: VM 100 has the MAC address"):
         await cluster.run("POST", "/nodes/n2/qemu/102/status/start")
-    assert "VM 102 can't start" in (await problems(cluster))["guest-network-unusable"]
+    await until(lambda: cluster["n2"].service(Follower).refusals)
+    assert "VM 102 can't start" in (await problems(cluster, "n2"))["guest-network-unusable"]
     assert [row["address"] for row in await cluster.call("GET", FORWARDS)] == ["10.77.0.9"]
     for path in (NETWORKS, FORWARDS):
         assert not list(answer_faults("GET", path, {"data": await cluster.call("GET", path)}))
@@ -97,10 +102,58 @@ async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: Three
     await cluster.call("POST", NETWORKS, {"name": "lab"})
     await until(lambda: stored.leases(cluster.store).all)
     assert await guests(cluster) == {200: ("10.77.0.200", "dns")}
+    await cluster.call("POST", f"{SDN}/vnets", {"vnet": "later", "zone": "lab", "tag": 9})
+    await until(lambda: cluster["n2"].service(NetworkLoader).unusable())
+    assert not await find(
+        *map(cluster["n2"].service, (NetworkLoader, Follower)), Registry(cluster["n2"].store), None
+    )
     await cluster.call("POST", FORWARDS, {"port": 53, "protocol": "udp", "vmid": 200})
     await cluster.store.write(path, "hostname: dns\n")
     await until(lambda: not stored.leases(cluster.store).all)
     assert "guest 200 has no address in a private network" in (await problems(cluster))["forward-unusable"]
+
+
+async def test_an_address_stays_taken_while_a_guest_may_use_it(three_nodes: ThreeNodes) -> None:
+    cluster, vm = three_nodes, "/nodes/n1/qemu/100"
+
+    def addresses(vmid: int) -> set[str]:
+        return {str(each.address) for each in stored.leases(cluster.store).by_guest.get(vmid, ())}
+
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await cluster.create(100, net0=CARD, ipconfig0="ip=10.77.0.9/24")
+    await cluster.run("POST", f"{vm}/status/start")
+    await cluster.call("PUT", f"{vm}/config", {"ipconfig0": "ip=10.77.0.10/24"})
+    with pytest.raises(KvorumError, match=r"10\.77\.0\.9 belongs to VM 100"):
+        await cluster.create(101, net0=CARD, ipconfig0="ip=10.77.0.9/24")
+    await cluster.run("POST", f"{vm}/status/stop")
+    await until(lambda: addresses(100) == {"10.77.0.10"})
+    await cluster.store.write(ipam.FILE, "{}")  # an older version is restored
+    await until(lambda: addresses(100) == {"10.77.0.10"})
+
+
+async def test_a_rollback_into_a_full_network_ends_and_an_unplugged_card_is_no_problem(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster, vm = three_nodes, "/nodes/n1/qemu/100"
+    await cluster.call("POST", NETWORKS, {"name": "lab", "range": "10.7.0.0/29"})
+    await cluster.create(100, net0=f"{CARD},link_down=1", scsi0=DISK)
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "inside"})
+    await cluster.call("PUT", f"{vm}/config", {"delete": "net0"})
+    for vmid in range(101, 106):
+        await cluster.create(vmid, net0=CARD)
+    await cluster.run("POST", f"{vm}/snapshot/inside/rollback")
+    await cluster.run("POST", f"{vm}/status/start")
+    assert not await problems(cluster)
+
+
+async def test_a_network_stays_while_a_firewall_rule_names_it(three_nodes: ThreeNodes) -> None:
+    await three_nodes.call("POST", NETWORKS, {"name": "lab"})
+    rule = {"type": "in", "action": "DROP", "source": "+sdn/lab-all", "enable": 1}
+    await three_nodes.call("POST", "/cluster/firewall/rules", rule)
+    with pytest.raises(
+        KvorumError, match=r"a firewall rule in /etc/pve/firewall/cluster\.fw names network 'lab'"
+    ):
+        await three_nodes.call("DELETE", f"{NETWORKS}/lab")
 
 
 async def test_a_damaged_record_of_addresses_is_reported_and_never_overwritten(

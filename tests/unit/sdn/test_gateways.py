@@ -13,7 +13,7 @@ from vnet_samples import VNETS, ZONES, networks, subnet
 from kvorum.network.vnets.model import Networks
 from kvorum.network.vnets.stored import Gateway, Report
 from kvorum.sdn import checks
-from kvorum.sdn.gateways import View, successor, without_quorum
+from kvorum.sdn.gateways import View, acting, successor, without_quorum
 from kvorum.sdn.host import Host, Interface
 
 LAB, NODES = networks().vnets["lab"], ("n1", "n2", "n3")
@@ -30,6 +30,7 @@ def test_the_gateway_stays_unless_another_node_is_better() -> None:
     assert successor(LAB, "n2", NODES, FIT, NODES) == "n2"
     for worse in (
         Report(1, has_way_out=False),
+        Report(1, failures={"lab": "x"}),
         Report(1, troubles={"lab": "x"}),
         Report(1, faults={"lab": "x"}),
     ):
@@ -41,6 +42,12 @@ def test_the_gateway_stays_unless_another_node_is_better() -> None:
 def test_a_gateway_whose_daemon_is_down_stays_and_a_stand_in_is_confirmed() -> None:
     assert successor(LAB, "n1", NODES, {"n2": Report(1)}, ()) == "n1"
     assert successor(LAB, "n1", ("n2", "n3"), FIT | {"n3": Report(1, serving=("lab",))}, ()) == "n3"
+
+
+def test_a_stand_in_goes_on_until_the_holders_daemon_is_back() -> None:
+    assert acting("lab", "n1", NODES, {"n2": ("lab",), "n3": ()}) == "n2"
+    assert acting("lab", "n1", NODES, {"n1": (), "n2": ("lab",)}) == "n1"
+    assert acting("lab", "n1", NODES, {"n2": (), "n3": ()}) == "n1"
 
 
 @pytest.mark.parametrize("size", [1, 2, 3])
@@ -88,6 +95,11 @@ def test_a_node_that_reaches_the_majority_never_stands_in() -> None:
         ),
         ({}, {"vnets": f"{VNETS}\tkvorum-address 192.0.2.1\n"}, "192.0.2.1 belongs to node n1"),
         ({}, {"vnets": f"{VNETS}\tkvorum-address 192.0.3.1\n"}, "is in no network of node n1"),
+        (
+            {},
+            {"zones": "simple: lab\n\tnodes n2\n", "vnets": "vnet: vmbr0\n\tzone lab\n", "subnets": ""},
+            "own interface",
+        ),
         ({}, {"zones": "vlan: lab\n\tbridge vmbr1\n"}, "node n1 has no bridge 'vmbr1'"),
     ],
 )

@@ -33,6 +33,8 @@ SECOND = "vnet: web\n\tzone lab\n\ttag 8\n"
         ({"zones": "vxlan: lab\n\tmtu 500\n"}, "mtu: '500' is not a whole number from 1280"),
         ({"zones": "vxlan: lab\n\tpeers 192.0.2.1,2001:db8::1\n"}, "mixes IPv4 and IPv6"),
         ({"zones": "vxlan: lab\n\tkvorum-private maybe\n"}, "kvorum-private"),
+        ({"vnets": "vnet: default\n\tzone nat\n"}, "has a meaning for the nodes' interfaces"),
+        ({"vnets": "vnet: tap100i0\n\tzone nat\n"}, "has a meaning for the nodes' interfaces"),
         ({"zones": "vlan: lab\n"}, "'bridge' is missing"),
         ({"subnets": subnet().replace("10.7.0.1\n", "10.8.0.1\n")}, "10.8.0.1 is not the address of a host"),
         ({"subnets": subnet().replace(".0.254", ".1.9")}, "10.7.1.9 is outside of 10.7.0.0/24"),

@@ -168,7 +168,7 @@ async def test_no_file_names_a_node_after_it_was_renamed_and_removed(tmp_path: P
     assert naming(store, "n1") == naming(store, "100") == []
     assert naming(store, "hp") == ["notifications.cfg"], "a matcher without its rule would match more events"
     assert sorted(naming(store, "200")) == [
-        "backup-state.json", "ha/resources.cfg", "ha/rules.cfg", "jobs.cfg", "user.cfg",
+        "backup-state.json", "ha/resources.cfg", "ha/rules.cfg", "jobs.cfg", "sdn/forwards.cfg", "user.cfg",
     ]  # fmt: skip
     assert notes_survive(store)
 

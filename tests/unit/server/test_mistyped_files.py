@@ -114,6 +114,8 @@ ALWAYS_REPORTED = ("vzdump.cron",)
 TEMPLATES = "notification-templates/default/{name}.hbs"
 """These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
+sdn/.running-config sdn/gateways.json sdn/.lock sdn/pve-ipam-state.json sdn/controllers.cfg
+sdn/firewall/{name}.fw
 firewall/consent firewall/trial.json selftest/{name}.json selftest-report.json
 corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
@@ -277,7 +279,7 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
     )
     is_name |= key in ("matcher", "node-affinity", "resource-affinity", "device") or line == "group: fast"
     is_name |= key in ("influxdb", "graphite", "cpu-model") or line == "image: shop"
-    is_name |= key in ("dns", "api")
+    is_name |= key in ("dns", "api", "vxlan", "vlan") or line == "vnet: lab"
     if is_name or key in comments.PROSE | comments.NAMES | OPEN_VALUES:
         return
     yield from (

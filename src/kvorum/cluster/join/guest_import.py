@@ -208,6 +208,8 @@ def lost_settings_warnings(store: Store) -> list[str]:
         "backup jobs": [job.id for job in entries(JOBS) if job.type == JOB_TYPE],
         "HA resources": [f"{resource.type}:{resource.id}" for resource in entries("ha/resources.cfg")],
         "pools": sorted(read_users(store).pools),
+        "networks for guests": [vnet.id for vnet in entries("sdn/vnets.cfg")],
+        "port forwards": [forward.id for forward in entries("sdn/forwards.cfg")],
         "firewall rules": [
             p for p in ("firewall/cluster.fw", f"nodes/{store.node}/host.fw") if store.read(p)
         ],

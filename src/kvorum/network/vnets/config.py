@@ -42,6 +42,16 @@ class Kind(enum.StrEnum):
 Entries: TypeAlias = Mapping[Kind, Mapping[str, Options]]
 NOTHING: Entries = {kind: {} for kind in Kind}
 
+
+def _not_empty(parse: Callable[[str], object]) -> Callable[[str], object]:
+    def checked(text: str) -> object:
+        if not (found := parse(text)):
+            raise ValueError("the list is empty; remove the line")
+        return found
+
+    return checked
+
+
 _ZONE = {
     "nodes": Key(),
     "mtu": Key(values.mtu),
@@ -55,7 +65,7 @@ KEYS: Mapping[str, Mapping[str, Key]] = {
     "vlan": {**_ZONE, "bridge": Key(values.interface, required=True), "bridge-disable-mac-learning": FLAG},
     "vxlan": {
         **_ZONE,
-        "peers": Key(values.peers),
+        "peers": Key(_not_empty(values.peers)),
         "vxlan-port": Key(values.port),
         "fabric": Key(),
         PRIVATE: FLAG,
@@ -66,7 +76,7 @@ KEYS: Mapping[str, Mapping[str, Key]] = {
         "alias": Key(),
         "vlanaware": FLAG,
         "isolate-ports": FLAG,
-        ALLOW: Key(values.ipv4_networks),
+        ALLOW: Key(_not_empty(values.ipv4_networks)),
         ADDRESS: Key(values.ipv4_address),
     },
     "subnet": {

@@ -50,13 +50,16 @@ class Forward:
 
     def target(self, networks: Networks, leases: Leases) -> tuple[Vnet, Lease] | None:
         """Returns the network and the address to which the forward leads now."""
-        own = Leases(tuple(each for each in leases.by_guest.get(self.vmid, ()) if each.address.version == 4))
-        vnets = (vnet for vnet in networks.private if vnet.served and self.network in ("", vnet.name))
-        return next(((vnet, lease) for vnet in vnets for lease in own.of(vnet)), None)
+        own = (each for each in leases.by_guest.get(self.vmid, ()) if each.mac and each.address.version == 4)
+        for lease in sorted(own, key=lambda each: (each.zone, int(each.address))):
+            vnet = networks.by_subnet.get((lease.zone, lease.subnet))
+            if vnet and vnet.is_private and vnet.served and self.network in ("", vnet.name):
+                return vnet, lease
+        return None
 
     def refusal(self, networks: Networks) -> str:
         """Says why the cluster needs the forward's port itself, or returns ""."""
-        ports = {VXLAN_PORT, *(vnet.port for vnet in networks.vnets.values())}
+        ports = {VXLAN_PORT, *(each.port for each in networks.vnets.values() if self.protocol == "udp")}
         for protocol, first, last, user in (*_RESERVED, *(("udp", port, port, "VXLAN") for port in ports)):
             if protocol == self.protocol and first <= self.port <= last:
                 span = f"port {first}" if first == last else f"ports {first} to {last}"

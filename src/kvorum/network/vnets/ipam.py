@@ -9,7 +9,7 @@ import functools
 import itertools
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address
 
 from kvorum.network.vnets import values
@@ -21,7 +21,10 @@ FILE = "sdn/pve-ipam-state.json"
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """An address that is taken. Without a guest, it is reserved: for a MAC address, if it has one."""
+    """An address that is taken. Without a guest, it is reserved: for a MAC address, if it has one.
+
+    With a guest but no MAC address, it is a card's former address, which the running guest may still use.
+    """
 
     zone: str
     subnet: str
@@ -78,9 +81,15 @@ class Leases:
 
     def of(self, vnet: Vnet) -> list[Lease]:
         """Returns the leases in a vnet, sorted by address."""
-        subnets = {str(each.network) for each in vnet.subnets}
-        found = (each for each in self.all if each.zone == vnet.zone and each.subnet in subnets)
-        return sorted(found, key=lambda each: int(each.address))
+        found = (self._by_subnet.get((vnet.zone, str(each.network)), ()) for each in vnet.subnets)
+        return sorted(itertools.chain(*found), key=lambda each: int(each.address))
+
+    @functools.cached_property
+    def _by_subnet(self) -> Mapping[tuple[str, str], Sequence[Lease]]:
+        found: dict[tuple[str, str], list[Lease]] = {}
+        for lease in self.all:
+            found.setdefault((lease.zone, lease.subnet), []).append(lease)
+        return found
 
     @functools.cached_property
     def by_guest(self) -> Mapping[int, Sequence[Lease]]:
@@ -105,6 +114,7 @@ class Card:
     mac: str
     static: IPv4Address | None = None
     """The address that the guest's configuration sets."""
+    is_connected: bool = field(default=True, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +126,8 @@ class Guest:
     cards: Sequence[Card]
     keeps_unused: bool = False
     """Whether it keeps the addresses of cards that are gone, as during a restore."""
+    may_run: bool = False
+    """Whether it keeps the former address of a card that has got another one."""
 
 
 class Taken(str):
@@ -166,8 +178,13 @@ class _Pool:
 
     def result(self) -> list[Lease]:
         given = {each.mac for each in self._given.values()}
-        unused = self._unused.values() if self._guest.keeps_unused else ()
-        return [*self._others.values(), *self._given.values(), *(e for e in unused if e.mac not in given)]
+        kept = []
+        for lease in self._unused.values():
+            if lease.mac in given or not lease.mac:
+                kept += [replace(lease, mac="", hostname="")] if self._guest.may_run else []
+            elif self._guest.keeps_unused:
+                kept.append(lease)
+        return [*self._others.values(), *self._given.values(), *kept]
 
     def _give(self, card: Card) -> str:
         name = self._vnet.name
@@ -200,7 +217,9 @@ class _Pool:
 
     def _choose(self, card: Card) -> Address | None:
         gateways = {each.gateway for each in self._vnet.served}
-        own = sorted(self._unused.values(), key=lambda each: each.mac != card.mac)
+        own = sorted(
+            (each for each in self._unused.values() if each.mac), key=lambda each: each.mac != card.mac
+        )
         if kept := next((each.address for each in own if each.address not in gateways), None):
             return kept
         taken = {*self._others, *self._given, *gateways}
@@ -224,7 +243,7 @@ class _Pool:
         """Returns the guest's name in DNS. The guest that had a name first keeps it."""
         plain, vmid = values.label(self._guest.name, 52), self._guest.vmid
         numbered = f"{plain or 'guest'}-{vmid}"
-        own = {each.hostname for each in self._unused.values()}
+        own = {each.hostname for each in self._unused.values() if each.hostname}
         taken = {values.label(each.hostname) for each in self._others.values() if self._label(each.vmid)}
         if self._guest.keeps_unused and own:
             return min(own)

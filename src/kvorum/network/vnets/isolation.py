@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network, collapse_addresses
 
@@ -54,28 +54,47 @@ class Step:
     def accepts(self) -> bool:
         return self.why in (Why.ALLOWED, Why.NAT)
 
+    @property
+    def is_shared(self) -> bool:
+        """Whether this is one of the ``shared_steps``."""
+        return self.why in (Why.OTHER_NETWORK, Why.NODE, Why.NOT_INTERNET)
 
-def steps(vnet: Vnet, networks: Networks, nodes: Nodes) -> list[Step]:
+
+def steps(vnet: Vnet, shared: Mapping[Why, Step]) -> list[Step]:
     """Returns the steps for what leaves a private network. The first that matches decides.
 
     An allowed range opens no node. That takes the node's own address.
     """
-    others = [each for each in networks.vnets.values() if each.name != vnet.name]
-    floating = (IPv4Network(each.address) for each in networks.private if each.address)
     found = (
-        (Why.OTHER_NETWORK, _ranges(each for each in others if each.is_private)),
-        (Why.ALLOWED, [each for each in vnet.allowed if each.num_addresses == 1]),
-        (Why.NODE, [*map(IPv4Network, nodes.addresses), *floating]),
-        (Why.ALLOWED, [each for each in vnet.allowed if each.num_addresses > 1]),
-        (Why.NOT_INTERNET, [*NOT_INTERNET, *nodes.links, *_ranges(others)]),
-        (Why.NAT if vnet.has_nat else Why.NO_WAY_OUT, [_EVERYTHING]),
+        shared[Why.OTHER_NETWORK],
+        _step(Why.ALLOWED, (each for each in vnet.allowed if each.num_addresses == 1)),
+        shared[Why.NODE],
+        _step(Why.ALLOWED, (each for each in vnet.allowed if each.num_addresses > 1)),
+        shared[Why.NOT_INTERNET],
+        _step(Why.NAT if vnet.has_nat else Why.NO_WAY_OUT, [_EVERYTHING]),
     )
-    return [Step(why, tuple(collapse_addresses(ranges))) for why, ranges in found if ranges]
+    return [step for step in found if step.destinations]
+
+
+def shared_steps(networks: Networks, nodes: Nodes) -> dict[Why, Step]:
+    """Returns the steps that are the same for all private networks."""
+    moving = (each.address for each in networks.private if each.address)
+    found = (
+        _step(Why.OTHER_NETWORK, _ranges(networks.private)),
+        _step(Why.NODE, map(IPv4Network, (*nodes.addresses, *moving))),
+        _step(Why.NOT_INTERNET, (*NOT_INTERNET, *nodes.links, *_ranges(networks.vnets.values()))),
+    )
+    return {step.why: step for step in found}
 
 
 def deciding(vnet: Vnet, networks: Networks, nodes: Nodes, destination: IPv4Address) -> Step:
     """Returns the step that decides about a destination outside of the network. Forwards come before it."""
-    return next(s for s in steps(vnet, networks, nodes) if any(destination in e for e in s.destinations))
+    found = steps(vnet, shared_steps(networks, nodes))
+    return next(step for step in found if any(destination in each for each in step.destinations))
+
+
+def _step(why: Why, destinations: Iterable[IPv4Network]) -> Step:
+    return Step(why, tuple(collapse_addresses(destinations)))
 
 
 def _ranges(vnets: Iterable[Vnet]) -> list[IPv4Network]:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
 from kvorum.core.entry_checks import words
 from kvorum.core.plain_text import visible
+from kvorum.network.kernel import is_guest_interface
 from kvorum.network.vnets import config, values
 from kvorum.network.vnets.config import (
     ADDRESS,
@@ -106,7 +108,7 @@ class Vnet:
         return derived_mac(f"gateway {self.name}")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Networks:
     """All vnets, by name."""
 
@@ -118,9 +120,14 @@ class Networks:
     version: int = 0
     """Counts how often the files were applied."""
 
-    @property
-    def private(self) -> list[Vnet]:
+    @functools.cached_property
+    def private(self) -> Sequence[Vnet]:
         return [vnet for vnet in self.vnets.values() if vnet.is_private and not vnet.refusal]
+
+    @functools.cached_property
+    def by_subnet(self) -> Mapping[tuple[str, str], Vnet]:
+        """Maps a zone and a range to their vnet."""
+        return {(vnet.zone, str(each.network)): vnet for vnet in self.vnets.values() for each in vnet.subnets}
 
 
 def derived_mac(text: str) -> str:
@@ -216,6 +223,8 @@ def _notes(zone: Vnet, options: Options) -> list[str]:
 def _vnet(id: str, options: Options, zones: Mapping[str, Vnet], others: Mapping[str, Vnet]) -> Vnet:
     if (zone := zones.get(options["zone"])) is None:
         raise ValueError(f"there is no zone '{options['zone']}'")
+    if id in ("all", "default") or is_guest_interface(id):  # /proc/sys/net has folders of the first two names
+        raise ValueError(f"the name '{id}' has a meaning for the nodes' interfaces; choose another one")
     if len(others) == MAX_VNETS:
         raise ValueError(f"a cluster can have at most {MAX_VNETS} networks; remove one")
     vnet = replace(
@@ -258,7 +267,9 @@ def _with_subnet(id: str, options: Options, vnets: Mapping[str, Vnet]) -> Vnet:
     gateway, server = (
         values.address(options[k]) if k in options else None for k in ("gateway", "dhcp-dns-server")
     )
-    ranges = tuple(map(values.dhcp_range, options[RANGES].split("\n"))) if RANGES in options else ()
+    ranges = (
+        tuple(dict.fromkeys(map(values.dhcp_range, options[RANGES].split("\n")))) if RANGES in options else ()
+    )
     subnet = Subnet(id, network, gateway, config.flag(options, "snat"), ranges, server)
     changed = replace(vnet, subnets=(*vnet.subnets, subnet))
     if vnet.refusal:

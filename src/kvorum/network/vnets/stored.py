@@ -57,6 +57,8 @@ class Report(msgspec.Struct, frozen=True):
     """Says for each vnet whose dnsmasq does not run why that is so."""
     forwards: int = 0
     """The version of the forwards' file that the node has set up."""
+    taken: tuple[str, ...] = ()
+    """The ids of the forwards whose ports the node's own programs have."""
     serving: tuple[str, ...] = ()
     """The vnets whose gateway the node is now."""
 

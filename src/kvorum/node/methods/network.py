@@ -372,7 +372,8 @@ def _vnet_rows(ctx: Context) -> list[Row]:
     from kvorum.network.vnets import stored
 
     return [
-        {"iface": name, "type": "vnet", "active": True, **({"comments": vnet.alias} if vnet.alias else {})}
+        {"iface": name, "type": "vnet", "active": True, "families": ["inet"], "priority": 0}
+        | ({"comments": vnet.alias} if vnet.alias else {})
         for name, vnet in stored.applied(ctx.store).vnets.items()
         if vnet.is_on(ctx.store.node)
         and any(ctx.allowed(f"/sdn/zones/{vnet.zone}/{name}", each) for each in ("SDN.Use", "SDN.Audit"))

@@ -229,3 +229,8 @@ CHECKS: Mapping[Kind, Callable[[Context, Request], None]] = {
     Kind.MIGRATE: _migrate,
 }
 """The check for each kind of operation that gives settings or volumes to a guest at a user's request."""
+
+
+def may_use_bridge(ctx: Context, bridge: str) -> bool:
+    """Returns whether the caller may connect a card to a bridge or a vnet."""
+    return ctx.allowed(settings.bridge_path(ctx.store, bridge), "SDN.Use")

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from kvorum.access.objects import BRIDGES
 from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.vm_config import cloud
 from kvorum.interface import Context
-from kvorum.network.bridge_rights import bridge_path
 from kvorum.storage.names import content
+from kvorum.store import Store
 from kvorum.vm.machine.devices import device_for
 
 _PRIVILEGES = {
@@ -197,6 +198,19 @@ def _check_snippets(ctx: Context, value: str) -> None:
 def _bridge_and_vlans(nic: Nic) -> tuple[str | None, str, str]:
     """Returns the options ``bridge``, ``tag`` and ``trunks`` of a network card."""
     return nic.bridge, nic.options.get("tag", ""), nic.options.get("trunks", "")
+
+
+def bridge_path(store: Store, bridge: str) -> str:
+    """Returns the path of a bridge or a vnet.
+
+    A pending vnet counts as a bridge, or its creator could use a node's bridge by taking that name.
+    """
+    if store.names("sdn"):
+        from kvorum.network.vnets import stored
+
+        if (vnet := stored.applied(store).vnets.get(bridge)) and not vnet.refusal:
+            return f"/sdn/zones/{vnet.zone}/{bridge}"
+    return f"{BRIDGES}/{bridge}"
 
 
 def _check_bridge(ctx: Context, key: str, nic: Nic) -> None:

@@ -125,7 +125,8 @@ async def change_address(ctx: Context, p: ChangedMapping) -> None:
                 {"mac": f"'{p.mac or ''}' has no address in '{p.vnet}'; create the mapping instead"}
             )
         _check_free(ctx, None if present == of_card else present)
-        return leases.changed([of_card], [replace(of_card, subnet=new.subnet, address=new.address)])
+        former = [replace(of_card, mac="", hostname="")] if of_card.vmid and present != of_card else []
+        return leases.changed([of_card], [*former, replace(of_card, subnet=new.subnet, address=new.address)])
 
     await _edit(ctx, p, change)
 

@@ -222,7 +222,9 @@ def _guests(ctx: Context, vnet: Vnet, nodes: dict[int, str]) -> Iterator[GuestRo
     def row(vmid: int) -> GuestRow:
         return GuestRow(vmid=vmid, type="lxc" if vmid in lxc else "qemu", node=nodes[vmid])
 
-    for each in (each for each in stored.readable_leases(ctx.store).of(vnet) if each.vmid in leases):
+    for each in (
+        each for each in stored.readable_leases(ctx.store).of(vnet) if each.vmid in leases and each.mac
+    ):
         leases[each.vmid].append(
             row(each.vmid) | {"address": str(each.address), "mac": each.mac, "hostname": each.hostname}
         )

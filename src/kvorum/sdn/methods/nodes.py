@@ -79,13 +79,14 @@ async def list_vnets(ctx: Context, p: ZonePath) -> list[VnetStatus]:
 @method("GET", changes.SURVEY, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def survey(ctx: Context, p: Survey) -> str:
     """Get a node's interfaces, routes and open ports as JSON, for the checks of a change of the networks."""
-    from kvorum.sdn import arp, host, problems
+    from kvorum.sdn import arp, host
     from kvorum.sdn.loader import NetworkLoader
 
     found = await ctx.service(NetworkLoader).survey()
     if found.interfaces:
-        listeners = await asyncio.to_thread(host.listeners, problems.guests_ranges(stored.applied(ctx.store)))
-        found = msgspec.structs.replace(found, listeners=listeners)
+        listeners = await asyncio.to_thread(host.listeners, stored.applied(ctx.store))
+        servers = await asyncio.to_thread(host.name_servers)
+        found = msgspec.structs.replace(found, listeners=listeners, name_servers=servers)
         if p.address and (link := await asyncio.to_thread(interface_near, IPv4Address(p.address))):
             is_answered = await asyncio.to_thread(arp.is_answered, link, IPv4Address(p.address))
             found = msgspec.structs.replace(found, is_answered=is_answered)

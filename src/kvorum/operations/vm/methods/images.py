@@ -28,12 +28,12 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.network.bridge_rights import bridge_path
 from kvorum.network.vnets.stored import applied
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import NewSize, Setting, settings_of
 from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.rights import Request, check_may_create, check_rights
+from kvorum.operations.rights.requests import may_use_bridge
 from kvorum.operations.vm.images import catalogue, plan
 from kvorum.operations.vm.images.catalogue import Image
 from kvorum.operations.vm.images.launch import Launch, Launcher
@@ -289,6 +289,6 @@ async def _default_storage(ctx: Context) -> str:
 def _default_bridge(ctx: Context) -> str:
     bridges = ctx.service(GuestManager).starter.resources.bridges()
     names = (plan.DEFAULT_BRIDGE,) if bridges is None else bridges
-    usable = [name for name in names if ctx.allowed(bridge_path(ctx.store, name), "SDN.Use")]
+    usable = [name for name in names if may_use_bridge(ctx, name)]
     vnets = applied(ctx.store).vnets
     return plan.best_bridge(usable, [name for name, vnet in vnets.items() if vnet.has_dhcp and vnet.has_nat])
