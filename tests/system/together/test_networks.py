@@ -36,11 +36,12 @@ def gateways(cluster: ThreeNodes) -> list[str]:
     return [node for node, report in stored.reports(cluster["n3"].store).items() if "lab" in report.serving]
 
 
-async def problems(cluster: ThreeNodes, node: str = "n1") -> dict[str, str]:
-    rows = await cluster.call("POST", "/cluster/problems", on=node)
-    return {
-        row["code"]: row["message"] for row in rows if "network" in row["code"] or "forward" in row["code"]
-    }
+async def problems(cluster: ThreeNodes) -> dict[str, str]:
+    found = {}
+    for node in cluster.nodes.values():
+        own = await find(node.service(NetworkLoader), node.service(Follower), Registry(node.store), None)
+        found |= {each.code: each.message for each in own}
+    return found
 
 
 async def test_a_guest_keeps_address_name_and_forward_and_a_clone_gets_its_own(
@@ -67,7 +68,7 @@ async def test_a_guest_keeps_address_name_and_forward_and_a_clone_gets_its_own(
     with pytest.raises(KvorumError, match="net0: VM 100 has the MAC address"):
         await cluster.run("POST", "/nodes/n2/qemu/102/status/start")
     await until(lambda: cluster["n2"].service(Follower).refusals)
-    assert "VM 102 can't start" in (await problems(cluster, "n2"))["guest-network-unusable"]
+    assert "VM 102 can't start" in (await problems(cluster))["guest-network-unusable"]
     assert [row["address"] for row in await cluster.call("GET", FORWARDS)] == ["10.77.0.9"]
     for path in (NETWORKS, FORWARDS):
         assert not list(answer_faults("GET", path, {"data": await cluster.call("GET", path)}))
@@ -104,9 +105,7 @@ async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: Three
     assert await guests(cluster) == {200: ("10.77.0.200", "dns")}
     await cluster.call("POST", f"{SDN}/vnets", {"vnet": "later", "zone": "lab", "tag": 9})
     await until(lambda: cluster["n2"].service(NetworkLoader).unusable())
-    assert not await find(
-        *map(cluster["n2"].service, (NetworkLoader, Follower)), Registry(cluster["n2"].store), None
-    )
+    assert not await problems(cluster)
     await cluster.call("POST", FORWARDS, {"port": 53, "protocol": "udp", "vmid": 200})
     await cluster.store.write(path, "hostname: dns\n")
     await until(lambda: not stored.leases(cluster.store).all)

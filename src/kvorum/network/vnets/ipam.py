@@ -57,7 +57,7 @@ class Leases:
                         values.address(address),
                         values.mac(entry["mac"]) if entry.get("mac") else "",
                         int(entry.get("vmid") or 0),
-                        str(entry.get("hostname") or ""),
+                        values.label(str(entry.get("hostname") or "")),
                     )
                     for zone, subnets in zones.items()
                     for subnet, addresses in subnets.get("subnets", {}).items()
@@ -244,7 +244,7 @@ class _Pool:
         plain, vmid = values.label(self._guest.name, 52), self._guest.vmid
         numbered = f"{plain or 'guest'}-{vmid}"
         own = {each.hostname for each in self._unused.values() if each.hostname}
-        taken = {values.label(each.hostname) for each in self._others.values() if self._label(each.vmid)}
+        taken = {each.hostname for each in self._others.values() if self._label(each.vmid)}
         if self._guest.keeps_unused and own:
             return min(own)
         return numbered if not plain or numbered in own or (plain in taken and plain not in own) else plain
