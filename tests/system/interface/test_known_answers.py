@@ -30,7 +30,8 @@ VALUES = {
     "node": "n1", "vmid": "100", "storage": "local", "snapname": "s1", "realm": "pam", "userid": "a@pve",
     "groupid": "g", "roleid": "PVEAdmin", "poolid": "p", "tokenid": "t", "id": "job", "service": "cron",
     "iface": "lo", "sid": "vm:100", "rule": "r", "group": "g", "volume": "local:iso/x.iso",
-    "pos": "0", "cidr": "10.0.0.1",
+    "pos": "0", "cidr": "10.0.0.1", "ipam": "pve", "zone": "lab", "vnet": "lab",
+    "subnet": "lab-10.7.0.0-24",
 }  # fmt: skip
 SAMPLE_VALUES = {
     "timeframe": "hour", "schedule": "*/15", "ds": "cpu", "feature": "snapshot", "type": "user", "port": "1",
@@ -55,6 +56,9 @@ OF_THE_METHOD = {"delete", "digest", "force", "lock", "node", "revert", "skiploc
 FILES = {
     "user.cfg": "user:a@pve:1:0:A:B:a@example.org:c::\ntoken:a@pve!t:0:1:c:\ngroup:g:a@pve:c:\n"
     "pool:p:c:100:local:\nacl:1:/:a@pve:PVEAdmin:\n",
+    "sdn/zones.cfg": "vxlan: lab\n\tmtu 1400\n\tvxlan-port 4790\n\tpeers 192.0.2.1\n",
+    "sdn/vnets.cfg": "vnet: lab\n\tzone lab\n\ttag 7\n\tvlanaware yes\n",
+    "sdn/subnets.cfg": "subnet: lab-10.7.0.0-24\n\tvnet lab\n\tsnat yes\n",
     "jobs.cfg": "vzdump: job\n\tall 1\n\tenabled yes\n\tschedule sat 02:00\n",
     "notifications.cfg": "sendmail: sendmail\n\tmailto a@example.org\n\tdisable yes\n\n"
     "smtp: smtp\n\tserver x\n\tport 25\n\tfrom-address a@example.org\n\tmailto-user a@pve\n\n"

@@ -26,6 +26,8 @@ REFUSED = {
     # The documented maximum is 65536, which is no port.
     "POST /cluster/metrics/server/{id}": {"port"},
     "PUT /cluster/metrics/server/{id}": {"port"},
+    "POST /cluster/sdn/zones": {"vxlan-port"},
+    "PUT /cluster/sdn/zones/{zone}": {"vxlan-port"},
     # Values that are refused, because silently ignoring them would do harm.
     "POST /nodes/{node}/qemu": {"ha-managed"},
     "POST /nodes/{node}/lxc": {"ha-managed"},

@@ -32,6 +32,8 @@ NO_SETTINGS = {
     "/nodes/{node}/dns",
     # These are tasks that need a CA. test_acme.py has one.
     "/cluster/acme/account/{name}", "/nodes/{node}/certificates/acme/certificate",
+    # test_networks.py has these. One applies, one moves an address, and one has no GET.
+    "/cluster/sdn", "/cluster/sdn/vnets/{vnet}/ips", "/kvorum/cluster/networks/{name}",
     # This is PUT /pools/{poolid} under another path.
     "/pools",
 }  # fmt: skip
@@ -44,6 +46,9 @@ READ_ONLY = {
     "/cluster/ha/resources/{sid}": {"type"},
     "/cluster/metrics/server/{id}": {"type", "kvorum-has-secret"},
     "/cluster/replication/{id}": {"type", "guest", "jobnum", "target"},
+    "/cluster/sdn/zones/{zone}": {"type"},
+    "/cluster/sdn/vnets/{vnet}": {"type"},
+    "/cluster/sdn/vnets/{vnet}/subnets/{subnet}": {"type", "zone", "cidr", "network", "mask", "id"},
     "/nodes/{node}/network/{iface}": {
         "options",
         "families",

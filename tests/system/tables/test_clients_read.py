@@ -48,6 +48,7 @@ QUERY = {
     "timeframe": "hour", "schedule": "*/15", "node": "n1", "votes": 1, "path": "user.cfg", "disk": "/dev/sda",
     "type": "user", "feature": "snapshot", "fingerprint": ":".join(["00"] * 32), "poolid": "p100",
     "volume-group": "vg", "source": "shared:import/web/web.vmx", "copy": "disks", "vms": 100,
+    "zone": "z100", "ip": "10.7.100.9",
 }  # fmt: skip
 """The values of the required parameters that are not in the path."""
 EXPECTED = {
@@ -65,6 +66,7 @@ MISSING = {
     "qemu": "999", "resources": "vm:999", "users": "nobody@pve", "tfa": "nobody@pve", "tokens": "abcdef",
     "replication": "999-0", "replicas": "999-0", "history": "999999", "copies": "999", "lxc": "999",
     "content": "shared:backup/vzdump-qemu-999-2020_01_01-00_00_00.vma", "guests": "999",
+    "forwards": "999",
     "tasks": "UPID:n1:00000001:00000001:00000001:qmstart:999:root@pam:",
 }  # fmt: skip
 """The names of missing objects, by their folder in the path. The default is ``nothing``."""
@@ -110,7 +112,7 @@ async def furnish(cluster: ThreeNodes) -> Examples:
         "storage": ["shared", "local"], "backup": ["b100", "new"], "services": ["pvedaemon"],
         "replication": ["100-0", "101-0", "101-1"], "replicas": ["101-0"], "resources": ["vm:2100", "vm:101"],
         "tfa": ["u100@pve"], "{userid}": [(await client.add_second_factor()).rpartition("/")[2]],
-        "domains": ["pam", "pve"], "content": [await client.back_up()],
+        "domains": ["pam", "pve"], "ipams": ["pve"], "content": [await client.back_up()],
         "history": [str((await cluster.store.history("user.cfg"))[0].number)],
     }  # fmt: skip
     await cluster.store.write("priv/acme/default", Account("https://ca.invalid", "url", "key").text())

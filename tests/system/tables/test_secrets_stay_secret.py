@@ -66,6 +66,7 @@ EXEMPT = {
     "/access/password": {"password", "confirmation-password"},
     "/access/tfa": {"password"},
     "/access/users": {"keys"},
+    "/cluster/sdn": {"lock-token"},
     "/kvorum/cluster/join": {"secret"},
     "/kvorum/nodes/{node}/incoming": {"token"},
     "/kvorum/nodes/{node}/launch": {"cipassword", "sshkeys"},

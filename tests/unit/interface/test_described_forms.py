@@ -23,7 +23,7 @@ Some refusals are unavoidable, because a pattern can't express that a range must
 """
 WITHOUT_FORM = {
     "body", "header", "match-calendar", "match-field", "match-severity", "next-id", "secret", "since",
-    "until", "otel-headers", "otel-resource-attributes",
+    "until", "otel-headers", "otel-resource-attributes", "range", "allow", "kvorum-allow",
 }  # fmt: skip
 """The parameters that are not tested.
 

@@ -30,7 +30,7 @@ class IpamPath(Parameters):
 
     def check(self) -> None:
         if self.ipam != "pve":
-            raise KvorumError(f"Kvorum has no outside IPAM such as '{self.ipam}'; use 'pve'")
+            raise KvorumError(f"IPAM '{self.ipam}' does not exist, and Kvorum has no outside IPAM; use 'pve'")
 
 
 class Mapping(Parameters):
@@ -167,7 +167,7 @@ async def _edit(
         edit.original(config.RUNNING)
         vnet, address = stored.applied(ctx.store).vnets.get(p.vnet), values.address(p.ip)
         if vnet is None or vnet.zone != p.zone:
-            raise KvorumError(f"zone '{p.zone}' has no vnet '{p.vnet}' in force; create and apply it first")
+            raise KvorumError(f"vnet '{p.vnet}' does not exist in zone '{p.zone}'; create and apply it first")
         subnet = next((each for each in vnet.subnets if model.is_host(address, each.network)), None)
         if subnet is None or address == subnet.gateway:
             raise ParameterError({"ip": f"{address} is not an address for a guest in a subnet of '{p.vnet}'"})

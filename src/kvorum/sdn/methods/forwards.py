@@ -132,7 +132,7 @@ async def remove_forward(ctx: Context, p: Named) -> None:
         file = forwards.parse_file(edit.text(FILE))
         if (section := config.sections(file).get(f"{p.protocol}-{p.port}")) is None:
             raise KvorumError(
-                f"{p.protocol.upper()} port {p.port} is not forwarded; see 'pvecm forward list'"
+                f"a forward of {p.protocol.upper()} port {p.port} does not exist; see 'pvecm forward list'"
             )
         edit.write(FILE, file.without(section).render())
 
