@@ -59,9 +59,9 @@ COMMON = {
 }
 """The options that every command accepts, with their descriptions."""
 _LISTS = frozenset((
-    "bridge_ports", "bridge_vids", "content", "delete", "exclude", "groups", "idlist", "mailto", "nameserver",
-    "nodes", "privs", "resources", "revert", "roles", "slaves", "tags", "targetstorage", "tokens", "users",
-    "vms",
+    "allow", "bridge_ports", "bridge_vids", "content", "delete", "exclude", "groups", "idlist", "mailto",
+    "nameserver", "nodes", "privs", "resources", "revert", "roles", "slaves", "tags", "targetstorage",
+    "tokens", "users", "vms",
 ))  # fmt: skip
 """The string parameters that hold comma-separated lists. Repeating such an option appends to its list."""
 PASSWORDS = ("password", "server-password")

@@ -30,6 +30,8 @@ def create(
 ) -> Entries:
     changes.check_lock(edit, None)
     running, pending = changes.in_force(edit), config.read(edit.text)
+    if name.startswith("vmbr"):
+        raise ParameterError({"name": f"names like '{name}' are for the nodes' own bridges; choose another"})
     for kind in (Kind.VNET, Kind.ZONE):
         if name.lower() in (id.lower() for id in (*running[kind], *pending[kind])):
             noun = "network" if kind is Kind.VNET else "zone"

@@ -95,7 +95,7 @@ def firewall(base: Base) -> Part:
 
 @component("sdn", files=["sdn"], records=["{run}/sdn"])
 def networks(base: Base) -> Part:
-    from kvorum.sdn import problems
+    from kvorum.sdn import problems, tunnel_check
     from kvorum.sdn.dnsmasq import Servers
     from kvorum.sdn.election import Election
     from kvorum.sdn.kernel import Kernel
@@ -114,6 +114,9 @@ def networks(base: Base) -> Part:
     guests = store.on_files("sdn/", *(each.config_folder(store.node) for each in GuestType))
     find = partial(problems.find, loader, follower, manager.registry, host)
     base.services.checks.add(problems.CHECK, find, on=[loader.changed.watch, follower.changed.watch, guests])
+    if system:
+        tunnels = tunnel_check.TunnelCheck(store, loader)
+        base.services.checks.add(tunnel_check.CHECK, tunnels.problems, every_s=tunnel_check.EVERY_S)
     return together(loader.running(), follower.running())
 
 

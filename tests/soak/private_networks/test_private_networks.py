@@ -129,7 +129,7 @@ def test_private_means_private_with_the_firewall_off_and_on(site: Site) -> None:
         check_isolation(site)
     site.sh("n1", "nft flush ruleset")
     site.until("n1", "nft list table inet kvorum_sdn")
-    site.sh("n1", f"pvecm network set other --nat 0 --allow {ROUTER}")
+    site.sh("n1", f"pvecm network set other --nat 0 --allow {ROUTER} --allow 192.168.7.7")
     assert site.reaches("n3", STRANGER, ROUTER, WEB) and not site.reaches("n3", STRANGER, OUTSIDE, WEB)
     assert site.attempt("n3", STRANGER, "nslookup -timeout=2 -type=a www.example.org")[0]
 
@@ -149,6 +149,16 @@ def test_other_changes_and_a_daemons_restart_lose_no_packet(site: Site) -> None:
             for part in site.inside("n1", CT, f"grep transmitted /tmp/{number}").split(",")[:2]
         )
         assert sent > 100 and sent - received <= 1, "only the last answer may be under way"
+
+
+def test_a_blocked_tunnel_is_in_the_list_of_problems(site: Site) -> None:
+    no_problems(site)
+    chain = "chain input { type filter hook input priority 0; udp dport 4789 drop; }"
+    site.run_ok("n3", "nft", "-f", "-", input=f"table inet own {{\n{chain}\n}}\n")
+    site.until("n1", "pvenode problems | grep -q 'on node n3 don.t reach their gateway on n1'", 90)
+    assert "on node n2 don't" not in site.sh("n1", "pvenode problems || true")
+    site.sh("n3", "nft delete table inet own")
+    no_problems(site)
 
 
 def test_bad_input_gets_one_sentence_and_changes_nothing(site: Site) -> None:

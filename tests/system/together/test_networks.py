@@ -10,7 +10,7 @@ from api_schema import answer_faults
 from three_nodes import ThreeNodes, until
 
 from kvorum.core import features
-from kvorum.core.errors import Conflict, KvorumError, PermissionDenied
+from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.registry import Registry
 from kvorum.network.vnets import config, ipam, stored
 from kvorum.sdn.leases import Follower
@@ -107,6 +107,10 @@ async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: Three
     await until(lambda: cluster["n2"].service(NetworkLoader).unusable())
     assert not await problems(cluster)
     await cluster.call("POST", FORWARDS, {"port": 53, "protocol": "udp", "vmid": 200})
+    with pytest.raises(
+        KvorumError, match="TCP port 53 does not exist; for the other one, add '--protocol udp'"
+    ):
+        await cluster.call("DELETE", f"{FORWARDS}/53")
     await cluster.store.write(path, "hostname: dns\n")
     await until(lambda: not stored.leases(cluster.store).all)
     assert "guest 200 has no address in a private network" in (await problems(cluster))["forward-unusable"]
@@ -225,6 +229,31 @@ async def test_changes_wait_until_they_are_applied_and_can_be_discarded(three_no
     await call("POST", f"{SDN}/rollback")
     await call("DELETE", f"{NETWORKS}/lab")
     assert config.read(Edit(cluster.store).text) == before
+
+
+async def test_a_typing_error_is_not_applied_and_can_be_discarded(three_nodes: ThreeNodes) -> None:
+    cluster, store = three_nodes, three_nodes.store
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    for file, right, wrong, refusal in (
+        (
+            "zones",
+            "kvorum-private",
+            "kvorum-privat",
+            "line 2: 'kvorum-privat' is unknown; write 'kvorum-private'",
+        ),
+        ("subnets", "snat", "snta", "'snta' is unknown; write 'snat'"),
+        ("vnets", "vnet: lab", "vnet lab", "vnets.cfg, line 1 is not like 'vnet: NAME'"),
+    ):
+        before = Edit(store).text(path := f"sdn/{file}.cfg")
+        await store.write(path, before.replace(right, wrong))
+        with pytest.raises(KvorumError, match=refusal):
+            await cluster.run("PUT", SDN)
+        await cluster.call("POST", f"{SDN}/rollback")
+        assert sorted(Edit(store).text(path).split()) == sorted(before.split())
+    assert ((row := await network(cluster))["type"], row["nat"]) == ("private", True)
+    with pytest.raises(ParameterError) as error:
+        await cluster.call("POST", NETWORKS, {"name": "vmbr7"})
+    assert "the nodes' own bridges" in error.value.errors["name"]
 
 
 async def test_addresses_can_be_reserved_and_changed_but_never_given_twice(three_nodes: ThreeNodes) -> None:

@@ -68,6 +68,7 @@ def test_taken_addresses_and_a_full_range_are_refused() -> None:
     assert "VM 100 has the MAC address" in pool.write(102, card(1))[0]
     assert "10.7.0.2 belongs to VM 100" in pool.write(102, card(3, "10.7.0.2"))[0]
     assert "belongs to the gateway" in pool.write(102, card(3, "10.7.0.1"))[0]
+    assert "192.168.5.5 is outside 10.7.0.0/24" in pool.write(102, card(3, "192.168.5.5"))[0]
     pool.guests.remove(100)  # its file was deleted by hand
     assert not pool.write(102, card(3)) and pool.of(102) == ["10.7.0.2"] and not pool.of(100)
 

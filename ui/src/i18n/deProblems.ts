@@ -170,6 +170,8 @@ export const deProblems: Shape<typeof enProblems> = {
     "network-unfit": "Das Netzwerk {network} hat auf {node} ein Problem: {reason}.|Abhilfe: {remedy}.",
     "network-blocked":
       'Die FORWARD-Policy von iptables auf {node} verwirft die Pakete der Gastnetzwerke.|Führen Sie dort „{command}“ aus, auch bei jedem Start. Stammt die Policy von Docker, tragen Sie stattdessen "ip-forward-no-drop": true in /etc/docker/daemon.json ein, und starten Sie den Knoten neu.',
+    "network-cut":
+      "Die privaten Netzwerke auf {node} erreichen ihr Gateway auf {other} nicht.|Lassen Sie UDP-Port {port} zwischen den beiden Knoten durch, auch in der Firewall Ihres Anbieters.",
     "network-file-damaged": "Eine Datei der Gastnetzwerke ist beschädigt: {reason}.|Abhilfe: {remedy}.",
     "guest-network-unusable":
       "{guest} kann wegen eines Netzwerkproblems nicht starten: {reason}.|Abhilfe: {remedy}.",

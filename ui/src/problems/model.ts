@@ -123,7 +123,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^firewall-/, { guest: "firewall", node: "firewall" }],
   [/^settings-/, { datacenter: "backups" }],
   [/^network-blocked$/, { node: "shell" }],
-  [/^(network-(unfit|file-damaged)|forward-unusable)$/, { datacenter: "networks" }],
+  [/^(network-(unfit|cut|file-damaged)|forward-unusable)$/, { datacenter: "networks" }],
   [/^guest-network-unusable$/, { guest: "network" }],
   [/^mapping-/, { datacenter: "mappings" }],
   [/^files-set-aside$|^file-system-/, { node: "shell" }],

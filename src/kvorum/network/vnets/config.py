@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import TypeAlias
 
 from kvorum.core import property_string
-from kvorum.core.entry_checks import FLAG, Key, one_of
+from kvorum.core.entry_checks import FLAG, Key, is_near_miss, one_of
+from kvorum.core.plain_text import visible
 from kvorum.core.sections import Section, SectionFile
 from kvorum.network.vnets import values
 
@@ -118,6 +119,34 @@ def read(text_of: Callable[[str], str]) -> Entries:
     """Returns the entries in the files, with the pending changes. ``text_of`` gets a path below /etc/pve."""
     files = {kind: sections(parse(kind, text_of(kind.file))) for kind in Kind}
     return {kind: {id: options_of(each) for id, each in found.items()} for kind, found in files.items()}
+
+
+def typing_errors(text_of: Callable[[str], str]) -> Iterator[str]:
+    """Yields a sentence for each line that ``read`` ignores although it was meant to count.
+
+    Other unknown options pass, because Proxmox VE has more of them.
+    """
+    for kind in Kind:
+        for section in parse(kind, text_of(kind.file)).sections:
+            start, keys = f"/etc/pve/{kind.file}, line", KEYS.get(section.type, {})
+            if not section.id:
+                yield visible(f"{start} {section.line} is not like '{TYPES[kind][0]}: NAME'; correct it")
+                continue
+            for number, word, _ in section.entries():
+                for key in (key for key in keys if word not in keys and _is_mistyped(word, key)):
+                    yield visible(f"{start} {number}: '{word}' is unknown; write '{key}'")
+
+
+def _is_mistyped(word: str, key: str) -> bool:
+    return is_near_miss(word.removeprefix(f"{_OURS}-"), key.removeprefix(f"{_OURS}-"))
+
+
+def without_unreadable(kind: Kind, text: str) -> str:
+    """Returns a file's text without the sections whose first line can't be read."""
+    file = parse(kind, text)
+    for section in reversed([each for each in file.sections if not each.id]):
+        file = file.without(section)
+    return file.render()
 
 
 def with_entry(kind: Kind, text: str, id: str, options: Options | None) -> str:

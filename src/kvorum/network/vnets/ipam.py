@@ -190,11 +190,16 @@ class _Pool:
         name = self._vnet.name
         reserved = next((each for each in self._others.values() if each.mac == card.mac), None)
         if reserved and (owner := self._label(reserved.vmid)):
-            return Taken(f"{owner} has the MAC address {card.mac} in network '{name}'; choose another one")
+            return Taken(
+                f"{owner} has the MAC address {card.mac} in network '{name}'; remove and add the card anew"
+            )
         address = card.static or (reserved.address if reserved else self._choose(card))
         if address is None and any(each.ranges for each in self._vnet.served):
             return f"network '{name}' has no free address; remove a guest from it, or use another network"
         subnet = next((each for each in self._vnet.served if address and address in each.network), None)
+        if card.static and subnet is None and self._vnet.is_private:
+            network = self._vnet.served[0].network
+            return f"{address} is outside {network} of network '{name}'; use ip=dhcp, or an address in it"
         if address is None or subnet is None:
             return ""
         if owner := self._owner(address, subnet, card.mac):

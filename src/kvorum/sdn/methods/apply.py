@@ -56,6 +56,8 @@ async def apply(ctx: Context, p: Finish) -> Work:
 
     def change(edit: Edit, hosts: Mapping[str, Host]) -> Entries:
         _finish(edit, p)
+        for error in config.typing_errors(edit.text):
+            raise KvorumError(error)
         return config.read(edit.text)
 
     before = stored.applied(ctx.store)
@@ -84,6 +86,7 @@ async def rollback(ctx: Context, p: Finish) -> None:
         _finish(edit, p)
         running, pending = changes.in_force(edit), config.read(edit.text)
         for kind in Kind:
+            edit.update(kind.file, config.without_unreadable(kind, edit.text(kind.file)))
             for id in sorted(running[kind].keys() | pending[kind].keys()):
                 if running[kind].get(id) != pending[kind].get(id):
                     changes.write_entry(edit, kind, id, running[kind].get(id))

@@ -131,9 +131,10 @@ async def remove_forward(ctx: Context, p: Named) -> None:
     def change(edit: Edit) -> None:
         file = forwards.parse_file(edit.text(FILE))
         if (section := config.sections(file).get(f"{p.protocol}-{p.port}")) is None:
-            raise KvorumError(
-                f"a forward of {p.protocol.upper()} port {p.port} does not exist; see 'pvecm forward list'"
-            )
+            other = "udp" if p.protocol == "tcp" else "tcp"
+            has_other = f"{other}-{p.port}" in config.sections(file)
+            hint = f"for the other one, add '--protocol {other}'" if has_other else "see 'pvecm forward list'"
+            raise KvorumError(f"a forward of {p.protocol.upper()} port {p.port} does not exist; {hint}")
         edit.write(FILE, file.without(section).render())
 
     await edit_files(ctx.store, change, who=ctx.identity.name)

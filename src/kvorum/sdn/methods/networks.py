@@ -124,6 +124,8 @@ async def create_network(ctx: Context, p: Creation) -> NetworkRow:
             await changes.apply(ctx, lambda edit, _: private.remove(edit, p.name))
             await changes.until_set_up(ctx)
         raise KvorumError(fault)
+    if addresses and addresses.is_global:
+        ctx.warnings.append(f"{addresses} is a public range, so the guests can't reach its real owners")
     objects.warn_of_existing(ctx, f"/sdn/zones/{p.name}")
     return next(row for row in _rows(ctx) if row["name"] == p.name)
 
@@ -182,6 +184,10 @@ def _rows(ctx: Context) -> Iterator[NetworkRow]:
             row["trouble"] = trouble
         for node in (node for node, each in reports.items() if vnet.is_private and name in each.serving):
             row["gateway-node"] = node
+            if vnet.has_nat and not reports[node].has_way_out:
+                row.setdefault(
+                    "trouble", f"no node has a default route, so NAT leads nowhere; give {node} one"
+                )
         row["guests"] = list(_guests(ctx, vnet, users.get(name, {})))
         row["forwards"] = [each for each in forwards if each.get("network") == name]
         yield row
