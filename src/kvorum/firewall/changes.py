@@ -136,7 +136,7 @@ def users_of_vnet(edit: Edit, vnet: str) -> list[str]:
     return [
         file.path
         for file in _mentioning(edit, cluster, f"sdn/{vnet}-")
-        if names.intersection(vnet_sets.in_rules(re.sub(r"(?m)^\s*\|.*", "", edit.text(file.path))))
+        if names.intersection(vnet_sets.in_rules(re.sub(r"(?m)^[ \t]*\|.*", "", edit.text(file.path))))
     ]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from setting_samples import DISC, DISK, IMAGE, NEEDS, ROOT, family, samples
@@ -17,11 +18,13 @@ from kvorum.operations.rights.settings import check_change
 _VM = "/nodes/{node}/qemu/{vmid}"
 PRIVILEGES = [privilege for privilege in [DISC, *NEEDS] if privilege != ROOT]
 ELSEWHERE = {("/storage/local", "Datastore.Allocate"), ("/sdn/zones/localnetwork/vmbr0", "SDN.Use")}
+EMPTY = SimpleNamespace(names=lambda folder: [])
+"""A store without any network."""
 
 
 def is_allowed(privilege: str, settings: dict[str, str], deleted: list[str], text: str) -> bool:
     rights = Rights({(f"/vms/{MINE}", privilege), *ELSEWHERE})
-    ctx = Context(None, Services(), Identity("helpdesk@pve"), rights)  # type: ignore[arg-type]
+    ctx = Context(EMPTY, Services(), Identity("helpdesk@pve"), rights)  # type: ignore[arg-type]
     try:
         check_change(ctx, settings, deleted, VmConfig.parse(MINE, text))
     except PermissionDenied:
