@@ -44,8 +44,15 @@ class Numbering:
                 tag = secrets.token_hex(4)
                 record = await primary.update(store, vmid, lambda now: now.counting(store.node, tag))
                 if present := record.history.state() if record is not None else None:
+                    self._forget_others()
                     self._timelines[vmid] = present
             return present
+
+    def _forget_others(self) -> None:
+        """Forget the guests that are gone, or whose primary is elsewhere. They would get a new timeline."""
+        for vmid in list(self._timelines):
+            if primary.node_of(self._store, vmid) != self._store.node:
+                del self._timelines[vmid]
 
     async def next(self, vmid: int, timeline: State | None) -> State | None:
         """Returns the id of a state that was captured after ``begin`` had returned ``timeline``."""
