@@ -22,7 +22,7 @@ from pathlib import Path
 import psutil
 from three_nodes import ThreeNodes
 
-from kvorum.core.memo import MemoEach
+from kvorum.core.memo import MemoEach, TextMemo
 from kvorum.lifecycle.manager import GuestManager
 
 _CONTAINERS = (dict, list, set, deque)
@@ -32,8 +32,9 @@ _QUERIES = ("query-named-block-nodes", "query-block-exports", "query-jobs", "que
 
 async def measure(cluster: ThreeNodes) -> Counter[str]:
     """Returns a number for each thing that could grow, such as ``files n1/log``, and their totals."""
-    sizes = Counter[str]()
-    for name, size in (*await _qemus(cluster), *_files(cluster), *_store(cluster), *_process(), *_memory()):
+    sizes, qemus = Counter[str](), await _qemus(cluster)
+    TextMemo.clear_all()  # these caches have a limit, which a test is too short to reach
+    for name, size in (*qemus, *_files(cluster), *_store(cluster), *_process(), *_memory()):
         sizes[name] += size
         sizes[f"total {name.split()[0]}"] += size
     return sizes

@@ -26,6 +26,7 @@ LIMITS = {
     "node.stale_files.GUEST_LOG_S": 0.0,
     "node.stale_files.INTERVAL_S": 1.0,
     "notifications.waiting.MAX_QUEUED": 1,
+    "qemu.tracking.record.MAX_BASES": 2,
     "replication.jobs.schedule.AFTER_REQUEST_S": 0.0,
     "store.cluster_log.MAX_LOG_ENTRIES": 1,
     "tasks.archive.INDEX_BYTES": LOG_BYTES,
@@ -33,8 +34,17 @@ LIMITS = {
     "tasks.old_logs.ROUND_BYTES": 1,
     "tasks.runner.RECENT": 1,
 }
-BY_VMID = ("Gate._uses", "Marks.writes", "Incoming._completed_tokens", "Recorder._identities")
-"""These keep one number or token for each VMID that a daemon has seen. Forgetting one could hide a change."""
+BY_VMID = (
+    "Gate._uses",
+    "Marks.writes",
+    "Incoming._completed_tokens",
+    "Recorder._identities",
+    "Tracker._records",
+)
+"""These keep one number, token or empty record for each VMID that a daemon has seen.
+
+Forgetting one could hide a change.
+"""
 ELSEWHERE = re.compile(
     r"^total | n\d/log\b"  # ``check_logs`` compares them with their limits
     r"| n\d/(run|state)/rrd"  # the graphs of a destroyed guest stay for 30 days
