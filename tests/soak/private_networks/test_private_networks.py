@@ -177,7 +177,7 @@ def test_bad_input_gets_one_sentence_and_changes_nothing(site: Site) -> None:
         ("network create new --range 198.18.11.0/25", "overlaps 198.18.11.0/24, the network of eth1"),
         ("network create new --range 10.77.0.0/16", "overlaps 10.77.0.0/24 of network 'lab'"),
         ("network create new --mtu 1500", "eth0 on node n1 has the MTU 1500"),
-        ("network create vmbr0", "has its own interface 'vmbr0'"),
+        ("network create eth0", "has its own interface 'eth0'"),
         (f"network create new --address {ROUTER}", f"a machine has the address {ROUTER}"),
         ("network remove lab", "in use by VM 100 and CT 200"),
         ("forward add 8006 100", "the page and the API"),
