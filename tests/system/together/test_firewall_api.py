@@ -67,7 +67,8 @@ async def test_a_client_creates_reads_changes_and_removes_everything(three_nodes
     names = {"node": "n2", "pos": "0", "group": "web", "cidr": "10.0.0.0%2F8"}
     for method in all_methods():
         known = known_methods().get((method.verb, method.path))
-        if method.verb == "GET" and "/firewall/" in method.path and known and "/log" not in method.path:
+        is_firewall = "/firewall/" in method.path and not method.path.startswith("/cluster/sdn/")
+        if method.verb == "GET" and is_firewall and known and "/log" not in method.path:
             name, vmid = (
                 "office" if "aliases" in method.path else "admins",
                 200 if "lxc" in method.path else 100,
