@@ -57,7 +57,7 @@ NOTHING = Known(Networks(), None)
 
 def with_dhcp(networks: Networks) -> frozenset[str]:
     """Returns the vnets in which the cluster answers DHCP."""
-    return frozenset(name for name, vnet in networks.vnets.items() if vnet.has_dhcp and vnet.served)
+    return frozenset(name for name, vnet in networks.vnets.items() if vnet.has_dnsmasq)
 
 
 def tunnels(networks: Networks, node: str, nodes: Sequence[Span]) -> tuple[Tunnel, ...]:

@@ -18,8 +18,8 @@ def announce(interface: str, address: IPv4Address) -> None:
         link.send(_request(link, address, address))
 
 
-def is_answered(interface: str, address: IPv4Address) -> bool:
-    """Returns whether another machine answers for an address."""
+def is_answered(interface: str, address: IPv4Address) -> bool | None:
+    """Returns whether another machine answers for an address, or ``None`` if it could not be asked."""
     with contextlib.suppress(OSError), _opened(interface) as link:
         for _ in range(_PROBES):
             link.send(_request(link, IPv4Address(0), address))
@@ -30,7 +30,8 @@ def is_answered(interface: str, address: IPv4Address) -> bool:
                     frame = link.recv(128)
                     if frame[28:32] == address.packed and frame[22:28] != link.getsockname()[4]:
                         return True
-    return False
+        return False
+    return None
 
 
 def _opened(interface: str) -> socket.socket:

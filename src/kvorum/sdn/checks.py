@@ -11,6 +11,7 @@ from ipaddress import IPv4Network
 
 from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.model import VXLAN_MTU, VXLAN_OVERHEAD, Networks, Vnet, is_host, overlaps
+from kvorum.network.vnets.stored import Report
 from kvorum.network.vnets.values import MIN_MTU, Address
 from kvorum.sdn.host import Host
 
@@ -53,9 +54,9 @@ def trouble(vnet: Vnet, node: str, host: Host) -> str:
     end = tunnel_end(vnet, host)
     if end and (link := host.owner_of(end)) and vnet.mtu + VXLAN_OVERHEAD[end.version] > link.mtu:
         return _too_large(vnet, node, link.name, link.mtu, VXLAN_OVERHEAD[end.version])
-    if vnet.has_dhcp and vnet.served and not host.has_dnsmasq:
+    if vnet.has_dnsmasq and not host.has_dnsmasq:
         return f"node {node} lacks dnsmasq for network '{vnet.name}'; run 'apt install dnsmasq-base' there"
-    if vnet.has_dhcp and vnet.served and host.is_dns_taken:
+    if vnet.has_dnsmasq and host.is_dns_taken:
         return (
             f"a program on node {node} has port 53 on all addresses, which network '{vnet.name}' needs; bind "
             "that program to the node's own addresses"
@@ -69,6 +70,16 @@ def trouble(vnet: Vnet, node: str, host: Host) -> str:
                 "free address beside the nodes' own"
             )
     return ""
+
+
+def reported(networks: Networks, node: str, report: Report) -> dict[str, str]:
+    """Returns the worst that a node's report tells of each vnet."""
+    stranded = {
+        name: f"node {node} has no default route, so the NAT of network '{name}' leads nowhere; give it one"
+        for name, vnet in networks.vnets.items()
+        if vnet.has_nat and name in report.serving and not report.has_way_out
+    }
+    return stranded | report.troubles | report.failures | report.faults
 
 
 def refusals(before: Networks, after: Networks, hosts: Mapping[str, Host]) -> Iterator[str]:

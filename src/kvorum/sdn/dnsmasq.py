@@ -90,11 +90,7 @@ class Servers:
 
         Without ``leases``, the instances keep the cards that they have. ``indexes`` has the usable bridges.
         """
-        wanted = {
-            b.vnet.name: b
-            for b in plan.gateways
-            if b.vnet.has_dhcp and b.vnet.served and b.vnet.name in indexes
-        }
+        wanted = {b.vnet.name: b for b in plan.gateways if b.vnet.has_dnsmasq and b.vnet.name in indexes}
         if not self._is_known:
             found = await asyncio.to_thread(self._found)
             self._loaded, self._is_known = (

@@ -163,7 +163,7 @@ class Election:
                 views.pop(node, None)
 
         def is_free(address: IPv4Address) -> bool:
-            return bool(link := interface_near(address)) and not arp.is_answered(link, address)
+            return bool(link := interface_near(address)) and arp.is_answered(link, address) is False
 
         addresses = [each.address for each in networks.private if each.address]
         probes = asyncio.gather(*(asyncio.to_thread(is_free, address) for address in addresses))

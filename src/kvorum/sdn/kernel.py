@@ -65,7 +65,7 @@ class Kernel:
         )
         links.add_moving(plan, by_name)
         self._forget_connections(plan, present)
-        if not (plan.bridges or plan.kept or plan.translations):
+        if plan.is_empty:
             self._record.unlink()
         return failures
 

@@ -59,6 +59,10 @@ class Plan:
     """The addresses that move with this node's gateways, and their interfaces."""
 
     @property
+    def is_empty(self) -> bool:
+        return not (self.bridges or self.kept or self.translations)
+
+    @property
     def gateways(self) -> list[Bridge]:
         return [bridge for bridge in self.bridges.values() if bridge.is_gateway]
 

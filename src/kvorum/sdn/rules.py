@@ -53,7 +53,7 @@ def script(plan: Plan, guarded: Collection[str] = ()) -> str:
     ]:
         chains["sent"] = [f"ip daddr {_set(ranges)} ct direction original {_OPEN}"]
     lines = [f"add table {TABLE}", f"delete table {TABLE}"]
-    if plan.bridges or plan.kept or plan.translations:
+    if not plan.is_empty:
         lines += [f"add table {TABLE}", *_shared_sets(plan)]
         for name in chains:
             lines += [

@@ -42,7 +42,7 @@ class TunnelCheck:
         before, self._silent, node = self._silent, set(), self._store.node
         for tunnel, vnet in self._tunnels().items():
             gateway = IPv4Address(vnet.served[0].gateway)
-            if not await asyncio.to_thread(arp.is_answered, vnet.name, gateway):
+            if await asyncio.to_thread(arp.is_answered, vnet.name, gateway) is False:
                 self._silent.add(tunnel)
         return [
             Problem(

@@ -12,6 +12,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.core import features
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.registry import Registry
+from kvorum.interface import Identity
 from kvorum.network.vnets import config, ipam, stored
 from kvorum.sdn.leases import Follower
 from kvorum.sdn.loader import NetworkLoader
@@ -93,6 +94,15 @@ async def test_twenty_guests_at_once_get_an_address_each_until_the_range_is_full
     assert (
         len({address for address, _ in (await guests(cluster)).values()}) == len(cluster.store.guests()) == 13
     )
+
+
+async def test_a_public_range_gets_a_warning(three_nodes: ThreeNodes) -> None:
+    for name, addresses, count in (("own", "10.7.0.0/24", 0), ("taken", "11.7.0.0/24", 1)):
+        said: list[str] = []
+        await three_nodes.answer(
+            Identity("root@pam"), "POST", NETWORKS, {"name": name, "range": addresses}, warnings=said
+        )
+        assert sum("is a public range" in each for each in said) == count
 
 
 async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: ThreeNodes) -> None:

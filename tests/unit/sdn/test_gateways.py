@@ -12,7 +12,7 @@ from vnet_samples import VNETS, ZONES, networks, subnet
 
 from kvorum.network.vnets.model import Networks
 from kvorum.network.vnets.stored import Gateway, Report
-from kvorum.sdn import checks
+from kvorum.sdn import arp, checks
 from kvorum.sdn.gateways import View, acting, successor, without_quorum
 from kvorum.sdn.host import Host, Interface
 
@@ -119,3 +119,15 @@ def test_a_new_network_avoids_the_nodes_ranges_and_fits_the_smallest_link() -> N
     assert str(checks.free_range([taken], [HOST, small])) == "10.77.3.0/24"
     assert checks.free_range([], [Host((), {"10.0.0.0/8": ""})])[1] == IPv4Address("172.27.0.1")
     assert (checks.fitting_mtu([HOST]), checks.fitting_mtu([HOST, small])) == (1450, 1370)
+
+
+def test_nat_without_a_default_route_is_told_of_the_gateway_alone() -> None:
+    stranded = Report(1, has_way_out=False, serving=("lab",))
+    assert "the NAT of network 'lab' leads nowhere" in checks.reported(networks(), "n1", stranded)["lab"]
+    assert not checks.reported(networks(), "n1", Report(1, has_way_out=False))
+    assert not checks.reported(networks(), "n1", Report(1, serving=("lab",)))
+    assert not checks.reported(networks(subnets=subnet(snat=False)), "n1", stranded)
+
+
+def test_a_probe_that_cannot_be_sent_is_no_silence() -> None:
+    assert arp.is_answered("no-such-card", IPv4Address("192.0.2.9")) is None

@@ -149,7 +149,7 @@ def assign(
     zones = {each.zone for each in leases.by_guest.get(guest.vmid, ())}
     for vnet in networks.vnets.values():
         cards = [card for card in guest.cards if card.bridge == vnet.name and card.mac]
-        if vnet.has_dhcp and vnet.served and (cards or vnet.zone in zones):
+        if vnet.has_dnsmasq and (cards or vnet.zone in zones):
             before = [each for each in leases.of(vnet) if each.address.version == 4]
             pool = _Pool(vnet, before, guest, label)
             refusals |= pool.serve(cards)

@@ -94,6 +94,11 @@ class Vnet:
         return tuple(each for each in self.routed if each.network.version == 4)
 
     @property
+    def has_dnsmasq(self) -> bool:
+        """Whether the gateway answers DHCP and DNS."""
+        return self.has_dhcp and bool(self.served)
+
+    @property
     def has_nat(self) -> bool:
         return any(each.snat for each in self.served)
 

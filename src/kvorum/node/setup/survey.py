@@ -90,9 +90,7 @@ class Survey:
             sorted(local, key=lambda address: (":" in address, address not in routed)),
             await resolve(self.store.node),
             bridge=next(iter(guest_bridges(running)), ""),
-            vnets=[
-                each.name for each in vnets if each.has_dhcp and each.served and each.is_on(self.store.node)
-            ],
+            vnets=[each.name for each in vnets if each.has_dnsmasq and each.is_on(self.store.node)],
         )
         try:
             facts = await self.host.facts(self.files, await asyncio.to_thread(self.files.read, CURRENT))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
@@ -25,7 +26,7 @@ from kvorum.network.vnets import config, forwards, ipam, stored
 from kvorum.network.vnets.forwards import FILE, Forward
 from kvorum.sdn import changes, checks
 from kvorum.sdn.methods.types import ALLOCATE, Name, Port, may_see
-from kvorum.store import Edit, edit_files
+from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import need_feature
 
 _PATH = "/kvorum/cluster/forwards"
@@ -115,7 +116,7 @@ async def add_forward(ctx: Context, p: Creation) -> ForwardRow:
 
     await edit_files(store, change, who=ctx.identity.name)
     await changes.until_forwarded(ctx)
-    return _row(ctx, new, "")
+    return _row(store, new, "", stored.reports(store))
 
 
 @method(
@@ -145,15 +146,15 @@ def forward_rows(ctx: Context) -> list[ForwardRow]:
     """Returns the forwards that the caller may see, sorted by port."""
     is_allowed, troubles = ctx.rights(), stored.forward_troubles(ctx.store)
     found = sorted(stored.forwards(ctx.store), key=lambda each: (each.port, each.protocol))
-    sees_all = may_see(ctx, "")
+    sees_all, reports = may_see(ctx, ""), stored.reports(ctx.store)
     return [
-        _row(ctx, e, troubles.get(e.id, ""))
+        _row(ctx.store, e, troubles.get(e.id, ""), reports)
         for e in found
         if sees_all or is_allowed(f"/vms/{e.vmid}", "VM.Audit")
     ]
 
 
-def _row(ctx: Context, forward: Forward, trouble: str) -> ForwardRow:
+def _row(store: Store, forward: Forward, trouble: str, reports: Mapping[str, stored.Report]) -> ForwardRow:
     row: ForwardRow = {
         "port": forward.port,
         "protocol": forward.protocol,
@@ -162,10 +163,10 @@ def _row(ctx: Context, forward: Forward, trouble: str) -> ForwardRow:
     }
     if trouble:
         row["trouble"] = trouble
-    if target := forward.target(stored.applied(ctx.store), stored.readable_leases(ctx.store)):
+    if target := forward.target(stored.applied(store), stored.readable_leases(store)):
         vnet, lease = target
         row["network"], row["address"] = vnet.name, str(lease.address)
-        nodes = (each.outside for each in stored.reports(ctx.store).values() if vnet.name in each.serving)
+        nodes = (each.outside for each in reports.values() if vnet.name in each.serving)
         if reach := vnet.address or next(nodes, ""):
             row["reach"] = str(reach)
     return row

@@ -16,7 +16,7 @@ from kvorum.interface import Boolean, Command, Context, LoggedIn, NoParameters, 
 from kvorum.network.vnets import config, model, stored, values
 from kvorum.network.vnets.config import Kind
 from kvorum.network.vnets.model import Vnet
-from kvorum.sdn import changes, private
+from kvorum.sdn import changes, checks, private
 from kvorum.sdn.methods import types
 from kvorum.sdn.methods.forwards import ForwardRow, forward_rows
 from kvorum.sdn.methods.types import ALLOCATE, Name, may_see
@@ -171,23 +171,17 @@ def _rows(ctx: Context) -> Iterator[NetworkRow]:
     if not (running or pending):
         return
     reports, users, forwards = stored.reports(store), changes.users(store), forward_rows(ctx)
+    troubles = [checks.reported(stored.applied(store), *each) for each in sorted(reports.items())]
     for name, vnet in sorted({**pending, **running}.items()):
         row = _row(vnet)
         if name not in running or vnet != pending.get(name):
             row["state"] = (
                 "new" if name not in running else "changed" if name in entries[Kind.VNET] else "deleted"
             )
-        found = (
-            (each.troubles | each.failures | each.faults).get(name) for _, each in sorted(reports.items())
-        )
-        if trouble := vnet.refusal or next(filter(None, found), ""):
+        if trouble := vnet.refusal or next((each[name] for each in troubles if name in each), ""):
             row["trouble"] = trouble
         for node in (node for node, each in reports.items() if vnet.is_private and name in each.serving):
             row["gateway-node"] = node
-            if vnet.has_nat and not reports[node].has_way_out:
-                row.setdefault(
-                    "trouble", f"no node has a default route, so NAT leads nowhere; give {node} one"
-                )
         row["guests"] = list(_guests(ctx, vnet, users.get(name, {})))
         row["forwards"] = [each for each in forwards if each.get("network") == name]
         yield row
@@ -215,7 +209,7 @@ def _row(vnet: Vnet) -> NetworkRow:
         row["address"] = str(vnet.address)
     if gateway := next((each.gateway for each in vnet.subnets if each.gateway), None):
         row["gateway"] = str(gateway)
-    if vnet.has_dhcp and vnet.served:
+    if vnet.has_dnsmasq:
         row["domain"] = vnet.domain
     return row
 

@@ -15,7 +15,7 @@ from kvorum.core.own_interfaces import interface_near
 from kvorum.interface import Context, LoggedIn, NodeName, NodeOnly, Parameters, Privilege, Where, method
 from kvorum.network.vnets import config, stored
 from kvorum.network.vnets.config import Kind
-from kvorum.sdn import changes
+from kvorum.sdn import changes, checks
 from kvorum.sdn.methods.types import Ipv4Address, Name, may_see
 from kvorum.store import Edit
 
@@ -89,7 +89,7 @@ async def survey(ctx: Context, p: Survey) -> str:
         found = msgspec.structs.replace(found, listeners=listeners, name_servers=servers)
         if p.address and (link := await asyncio.to_thread(interface_near, IPv4Address(p.address))):
             is_answered = await asyncio.to_thread(arp.is_answered, link, IPv4Address(p.address))
-            found = msgspec.structs.replace(found, is_answered=is_answered)
+            found = msgspec.structs.replace(found, is_answered=bool(is_answered))
     return msgspec.json.encode(found).decode()
 
 
@@ -104,9 +104,10 @@ async def view(ctx: Context, p: NodePath) -> str:
 def _vnets(ctx: Context, zone: str) -> list[VnetStatus]:
     store, rows = ctx.store, []
     networks, report = stored.applied(store), stored.reports(store).get(store.node, stored.Report())
+    troubles = checks.reported(networks, store.node, report)
     for name in sorted(name for name, own in stored.named(store).items() if own == zone):
         vnet = networks.vnets.get(name)
-        if vnet and (error := vnet.refusal or (report.troubles | report.failures | report.faults).get(name)):
+        if vnet and (error := vnet.refusal or troubles.get(name)):
             rows.append(VnetStatus(vnet=name, status="error", statusmsg=error))
         elif vnet is None or report.version < networks.version:
             rows.append(VnetStatus(vnet=name, status="pending"))
