@@ -5,8 +5,8 @@ final. If the change fails or is interrupted, the old file is restored and loade
 connections again. A bridge of another manager (``managers``) goes the same way, with a record of its new
 files in place of the backup.
 
-After a crash or a power failure, the restarted daemon tries the rollback once. This module does not use
-``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
+After a crash or a power failure, the restarted daemon tries the rollback only once. A retry would
+overwrite an administrator's manual repairs.
 """
 
 from __future__ import annotations

@@ -170,6 +170,16 @@ def test_protection_gives_a_container_ha_once_its_bind_mount_is_shared(page: Pag
     assert [job["id"] for job in server.world.replication] == ["130-0"]
 
 
+def test_a_containers_replication_job_offers_nothing_that_only_vms_have(page: Page, server: Any) -> None:
+    visit(page, "130")
+    click_tab(page, "Replication")
+    page.get_by_role("region", name="Replication").get_by_role("button", name="Add").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_label("Verification")).to_be_visible()
+    for label in ("Mode", "Boot test"):
+        expect(dialog.get_by_label(label)).to_have_count(0)
+
+
 def test_the_verdict_names_the_folders_but_not_the_devices_of_raw_lines(page: Page, server: Any) -> None:
     entries = ('"/tank/photos photos none rbind,create=dir"', "/dev/net/tun dev/net/tun none bind")
     server.world.details[130].settings["lxc"] = [["lxc.mount.entry", entry] for entry in entries]

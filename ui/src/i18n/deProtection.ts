@@ -81,7 +81,7 @@ export const deProtection: ProtectionText = {
       "same-storage": (storage) =>
         `Die Sicherungen liegen neben den Disks auf ${storage}. Ein Defekt kann beides zerstören, und ein volles Storage hält seine Gäste an.`,
       unlisted: (nodes) =>
-        `Die Sicherungen auf ${nodes} lassen sich jetzt nicht auflisten. Zieht der Gast dorthin um, dünnt der Job auch sie aus, sofern sie nicht geschützt sind.`,
+        `Die Sicherungen auf ${nodes} lassen sich jetzt nicht auflisten. Zieht der Gast dorthin um, dünnt der Job auch sie aus, sofern sie nicht angeheftet sind.`,
       "same-node": (node) =>
         `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
     },

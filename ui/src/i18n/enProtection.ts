@@ -75,7 +75,7 @@ export const enProtection = {
       "same-storage": (storage: string) =>
         `The backups lie beside the disks on ${storage}. One fault can destroy both, and a full storage pauses its guests.`,
       unlisted: (nodes: string) =>
-        `The backups on ${nodes} can't be listed now. If the guest moves there, the job also prunes those, unless they are protected.`,
+        `The backups on ${nodes} can't be listed now. If the guest moves there, the job also prunes those, unless they are pinned.`,
       "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
     },
     /** Returns what the user should know about a step before it runs, or "". */

@@ -64,8 +64,6 @@ export const enForContainers: Rewording<Dictionary> = {
       "no-disks": "The container has no volume to replicate.",
     },
     keptHint: "You can roll the container back to each of them.",
-    bootTestHint:
-      "The target starts the newest restore point without a network, then deletes the test container.",
     removeText: "This also deletes the copy on the target node. The container does not change.",
   },
   ha: {
@@ -150,8 +148,6 @@ export const deForContainers: Rewording<Dictionary> = {
       "no-disks": "Der Container hat kein Volume, das repliziert wird.",
     },
     keptHint: "So viele bleiben erhalten. Sie können den Container auf jeden zurücksetzen.",
-    bootTestHint:
-      "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht den Test-Container danach.",
     removeText: "Das löscht auch die Kopie auf dem Zielknoten. Der Container ändert sich nicht.",
   },
   ha: {

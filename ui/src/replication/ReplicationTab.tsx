@@ -374,15 +374,17 @@ function JobDialog({
         hint={t.replication.keptHint}
         error={errors.points}
       />
-      <SelectField
-        id="boot-test"
-        label={t.replication.bootTest}
-        value={bootTest}
-        options={toOptions(t.replication.bootTests)}
-        onChange={setBootTest}
-        hint={t.replication.bootTestHint}
-        error={errors["boot-test"]}
-      />
+      {isVm(guest) && (
+        <SelectField
+          id="boot-test"
+          label={t.replication.bootTest}
+          value={bootTest}
+          options={toOptions(t.replication.bootTests)}
+          onChange={setBootTest}
+          hint={t.replication.bootTestHint}
+          error={errors["boot-test"]}
+        />
+      )}
       <SelectField
         id="verify"
         label={t.replication.verify}

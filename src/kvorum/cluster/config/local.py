@@ -1,6 +1,6 @@
 """Reads this node's own corosync.conf, and records whether a new version of the file is on trial.
 
-A new version is "on trial" until the node decides to keep it or to roll it back (see ``config_rollback``). A
+A new version is "on trial" until the node decides to keep it or to roll it back (see ``rollback``). A
 journal file records the trial, so that the trial continues after a restart of pvedaemon.
 """
 

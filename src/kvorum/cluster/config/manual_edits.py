@@ -1,6 +1,6 @@
 """Brings the store and Corosync back in line after an admin has edited corosync.conf by hand.
 
-If Corosync uses the edited file on all online nodes, the store adopts the edit (see ``config_adoption``).
+If Corosync uses the edited file on all online nodes, the store adopts the edit (see ``adoption``).
 
 If only this node uses the edited file, and the store's file has the same version number, the node switches to
 the store's file.

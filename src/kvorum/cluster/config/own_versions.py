@@ -3,7 +3,7 @@
 If this node refuses or rolls back a version of the file, the module writes the reason to the cluster's log.
 
 After ``MAX_IN_A_ROW`` automatic changes in a row, Kvorum makes no more until an admin has changed the file
-(see ``config_adoption.AutoVersionRecord``).
+(see ``adoption.AutoVersionRecord``).
 """
 
 from __future__ import annotations

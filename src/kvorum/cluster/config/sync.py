@@ -6,10 +6,10 @@ if the cluster loses quorum during the trial, the version is rolled back.
 
 Other modules do parts of this work:
 
-- ``config_local`` reads this node's corosync.conf and records the trial.
-- ``config_rollback`` handles the rollback.
-- ``config_manual_edits`` writes a version to the store if an admin has activated it by hand on all nodes.
-- ``config_catch_up`` fetches the current version from the other nodes after this node was off.
+- ``local`` reads this node's corosync.conf and records the trial.
+- ``rollback`` handles the rollback.
+- ``manual_edits`` writes a version to the store if an admin has activated it by hand on all nodes.
+- ``catch_up`` fetches the current version from the other nodes after this node was off.
 """
 
 from __future__ import annotations

@@ -188,7 +188,7 @@ class Gate:
         return next(filter(None, (one.take_over(operation) for one in self._participants())), None)
 
     def check_quorum(self) -> None:
-        """Raise ``NoQuorum`` if the cluster has no quorum. Without quorum, nothing may be changed."""
+        """Raise ``NoQuorum`` if the cluster has no quorum."""
         membership = self._registry.store.membership
         if not membership.quorate:
             raise NoQuorum(f"cluster not ready - no quorum? {membership.reason}".strip())
