@@ -45,9 +45,9 @@ async def test_no_acknowledged_write_is_lost_when_the_target_and_then_the_source
         await pair.run("n2", "qm", "start", str(pair.vmid))
         await pair.witness.sees_writes("n2")
         assert len(pair.witness.boots) == 2
-    await pair.power("n1")
-    await pair.in_sync("n2")
-    assert "last-state" not in await pair.run("n1", "pvesr", "copies", str(pair.vmid))
+        await pair.power("n1")
+        await pair.in_sync("n2")
+        assert "last-state" not in await pair.run("n1", "pvesr", "copies", str(pair.vmid))
 
 
 @pytest.mark.timeout(2400)
