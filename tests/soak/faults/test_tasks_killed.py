@@ -21,6 +21,8 @@ import pytest
 from depth import SOAK
 from system.tables.test_killed_tasks import KILLED
 
+from kvorum.core.recovery import RETRY_S
+
 if TYPE_CHECKING:
     from lab_cluster import Cluster
 
@@ -499,7 +501,7 @@ KINDS = {
                     settles_s=20.0),
     "migrate, the target's daemon": Kind("POST /nodes/{node}/qemu/{vmid}/migrate", _VM + "/migrate",
                     {"target": "n3", "online": 1, "with-local-disks": 1}, 1.5, running, is_on("n2", "n3"),
-                    daemon="n3", settles_s=20.0),
+                    daemon="n3", settles_s=RETRY_S + 20.0),  # the source keeps its disks until n3 answers
     "migrate switched off": Kind("POST /nodes/{node}/qemu/{vmid}/migrate", _VM + "/migrate",
                     {"target": "n3"}, 0.8, stopped, is_on("n2", "n3"), settles_s=20.0),
     "copy a volume": Kind("POST /nodes/{node}/storage/{storage}/content/{volume}",
