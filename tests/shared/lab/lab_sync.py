@@ -7,7 +7,6 @@ import contextlib
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from counting_guest import DISK_BYTES, write_image
 from lab_cluster import Cluster
@@ -15,9 +14,6 @@ from write_witness import Witness
 
 from kvorum.lab import Lab, LabError
 from kvorum.lab.demo import SHARED_MOUNT
-
-if TYPE_CHECKING:
-    pass
 
 DISKS = 2
 DEADLINE_S = 180
@@ -77,7 +73,7 @@ class Pair:
         return str(next(copy["sync"]["session"] for copy in copies if "sync" in copy))
 
     async def rejoins(self, node: str, session: str) -> None:
-        await self.until(node, f"! grep -q {session} /etc/pve/copies/{self.vmid}")
+        await self.until(node, f"""! grep -q '"session":"{session}"' /etc/pve/copies/{self.vmid}""")
         await self.in_sync(node)
 
     async def power(self, node: str) -> None:
