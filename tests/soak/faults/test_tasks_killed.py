@@ -420,7 +420,7 @@ def service_is(active: str) -> Callable[[Cluster, int, bool], None]:
 
 def cron(running: bool) -> Callable[[Cluster, int], None]:
     """Returns a function that installs a dummy cron unit, because the lab's nodes have no cron."""
-    unit = "[Service]\nExecStart=/usr/bin/sleep infinity\n"
+    unit = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/usr/bin/sleep infinity\n"
 
     def prepare(cluster: Cluster, vmid: int) -> None:
         cluster.run_ok("n2", "tee", "/run/systemd/system/cron.service", input=unit)

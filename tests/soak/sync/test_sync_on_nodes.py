@@ -40,6 +40,8 @@ async def test_no_acknowledged_write_is_lost_when_the_target_and_then_the_source
             session = await pair.session(target)
             await pair.in_sync(target)
             assert await pair.session(target) == session
+        # Only a run begins to track the disks that have arrived. Until then, a failover keeps a last state.
+        await pair.until("n1", f"pvesr run {pair.job}")
         await asyncio.to_thread(cluster.lab.cut, "n1")
         await pair.until("n2", f"pvesr take-over {pair.job} --source-is-off 1")
         await pair.run("n2", "qm", "start", str(pair.vmid))
