@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 from kvorum.core.errors import KvorumError
 
@@ -32,6 +32,10 @@ class ConnectionLost(SystemdError):
 
     def __init__(self, member: str) -> None:
         super().__init__(f"systemd: {member}: the connection to D-Bus is lost; see 'journalctl -u dbus'")
+
+
+JobMode = Literal["replace", "fail"]
+"""Whether a job cancels a waiting stop of its unit or of one that it requires, or is refused."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,17 +106,17 @@ class Systemd:
             if self._disconnect_watcher is not None:
                 await asyncio.wait([self._disconnect_watcher], timeout=_REPLY_TIMEOUT_S)
 
-    async def start(self, unit: str, *, timeout: float = 90.0) -> None:
+    async def start(self, unit: str, *, timeout: float = 90.0, mode: JobMode = "replace") -> None:
         """Start a unit and wait until it has started. Raises ``SystemdError`` if that fails."""
-        await self._run_unit_job("StartUnit", unit, timeout)
+        await self._run_unit_job("StartUnit", unit, timeout, mode)
 
     async def stop(self, unit: str, *, timeout: float = 90.0) -> None:
         """Stop a unit and wait until it has stopped."""
         await self._run_unit_job("StopUnit", unit, timeout)
 
-    async def restart(self, unit: str, *, timeout: float = 90.0) -> None:
+    async def restart(self, unit: str, *, timeout: float = 90.0, mode: JobMode = "replace") -> None:
         """Restart a unit, or start it if it does not run, and wait until it has started."""
-        await self._run_unit_job("RestartUnit", unit, timeout)
+        await self._run_unit_job("RestartUnit", unit, timeout, mode)
 
     async def reload(self, unit: str, *, timeout: float = 90.0) -> None:
         """Make a unit reload its configuration. Raises ``SystemdError`` if that fails."""
@@ -210,8 +214,8 @@ class Systemd:
         values = [[key, value] for key, value in properties.items()]
         await self._call_manager("SetUnitProperties", "sba(sv)", [unit, True, values])
 
-    async def _run_unit_job(self, member: str, unit: str, timeout: float) -> None:
-        await self._run_job(unit, member, "ss", [unit, "replace"], timeout)
+    async def _run_unit_job(self, member: str, unit: str, timeout: float, mode: JobMode = "replace") -> None:
+        await self._run_job(unit, member, "ss", [unit, mode], timeout)
 
     async def _run_job(
         self, unit: str, member: str, signature: str, body: Sequence[object], timeout: float

@@ -259,6 +259,22 @@ def test_a_node_that_lost_its_certificates_votes_again_by_itself(pair: Cluster) 
 
 
 @needs_qdevice
+def test_a_check_of_the_qdevice_does_not_undo_a_stop_of_corosync(pair: Cluster) -> None:
+    slow = "/run/systemd/system/corosync-qdevice.service.d"
+    script = f"mkdir {slow}; printf '[Service]\\nExecStopPost=sleep 5\\n' >{slow}/slow.conf"
+    pair.run_ok("n1", "sh", "-c", f"{script}; systemctl daemon-reload")
+    try:
+        with pair.following("n1", "systemctl", "stop", "corosync") as stop:
+            pair.until("n1", "systemctl is-active corosync-qdevice | grep -q deactivating")
+            pair.run_ok("n2", "sh", "-c", "touch /etc/pve/priv/qdevice/wake; rm /etc/pve/priv/qdevice/wake")
+            assert stop.end() == 0
+        assert pair.run("n1", "systemctl", "is-active", "corosync").stdout.strip() == "inactive"
+    finally:
+        pair.run_ok("n1", "sh", "-c", f"rm -r {slow}; systemctl daemon-reload; systemctl start corosync")
+    wait_for_qdevice_vote(pair, "n1", "n2")
+
+
+@needs_qdevice
 def test_one_node_may_die_and_an_acknowledged_write_survives(pair: Cluster) -> None:
     heal_all(pair)
     wait_until_writable(pair, "n1", "before")

@@ -9,6 +9,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from kvorum.cluster.host import COROSYNC_UNIT
 from kvorum.cluster.qdevice.certificate import Bundle
 from kvorum.core import durable, programs
 from kvorum.core.connection_errors import describe
@@ -20,6 +21,7 @@ from kvorum.corosync.connection import connected
 from kvorum.systemd import Systemd
 
 UNIT = "corosync-qdevice.service"
+_RUNNING = ("active", "activating", "reloading")
 CERTUTIL = Path("/usr/sbin/corosync-qdevice-net-certutil")
 TOOL_S = 30.0
 INSTALL_S = 300.0
@@ -157,7 +159,7 @@ class LocalDevice:
     async def active(self) -> bool:
         """Returns whether the daemon is running."""
         async with Systemd() as systemd:
-            return await systemd.active_state(UNIT) in ("active", "activating", "reloading")
+            return await systemd.active_state(UNIT) in _RUNNING
 
     async def start(self, *, restart: bool) -> None:
         """Start the daemon now and at every boot. With ``restart``, restart it if it is already running."""
@@ -169,7 +171,10 @@ class LocalDevice:
         async with Systemd() as systemd:
             await systemd.reset_failed(UNIT)
             await systemd.enable([UNIT])
-            await (systemd.restart if restart else systemd.start)(UNIT)
+            # The unit requires Corosync, so its start would undo an administrator's stop of that.
+            if await systemd.active_state(COROSYNC_UNIT) not in _RUNNING:
+                raise KvorumError("corosync on this node is stopped")
+            await (systemd.restart if restart else systemd.start)(UNIT, mode="fail")
 
     async def stop(self) -> None:
         """Stop the daemon, and don't start it at boot."""
