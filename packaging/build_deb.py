@@ -90,11 +90,12 @@ def add_files(content: Path, version: str) -> None:
     put(
         content / "usr/share/kvorum/corosync.conf.d/kvorum.conf", (HERE / "corosync-drop-in.conf").read_text()
     )
-    for unit in ("networking", "lxc-net"):
+    for unit in ("networking", "lxc", "lxc-net"):
         drop_in = (HERE / f"{unit}-drop-in.conf").read_text()
         put(content / f"usr/lib/systemd/system/{unit}.service.d/kvorum.conf", drop_in)
     put(content / "usr/share/kvorum/prometheus-alerts.yml", (HERE / "prometheus-alerts.yml").read_text())
-    put(content / "usr/share/kvorum/code-copies", (HERE / "code-copies").read_text(), 0o755)
+    for script in ("code-copies", "start-lxc"):
+        put(content / "usr/share/kvorum" / script, (HERE / script).read_text(), 0o755)
     modules = content / MODULES / "kvorum"
     put(content / "usr/share/kvorum/before_move.py", (modules / "moving/before_move.py").read_text(), 0o755)
     table = json.loads((modules / "cli/commands.json").read_text())["commands"]

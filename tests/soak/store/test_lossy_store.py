@@ -38,7 +38,8 @@ for name, old, new in (
     for cached in (folder / '__pycache__').glob(f'{name}.*'):
         cached.unlink()
 """
-PYTHON = "/usr/lib/kvorum/bin/python"
+PYTHON = ". /usr/lib/kvorum-code.env; $KVORUM_CODE/bin/python -I -"
+"""Runs in the copy of the code from which the daemons run."""
 
 
 @pytest.fixture
@@ -60,6 +61,6 @@ def test_acknowledged_writes_survive_a_power_cut(node):
 
 
 def test_a_store_that_skips_syncing_is_caught_by_the_lossy_disk(node):
-    node.exec("n1", [PYTHON, "-c", DISABLE_SYNCING], check=True)
+    node.exec("n1", ["sh", "-c", PYTHON], input=DISABLE_SYNCING, check=True)
     node.exec("n1", ["systemctl", "restart", "pve-cluster"], check=True)
     assert write_and_cut_power(node) != [f"value {number}" for number in range(20)]
