@@ -24,7 +24,12 @@ def pair(make_lab: Callable[[Plan], Lab]) -> Cluster:
     stage = DemoCluster(lab)
     stage.form_cluster()
     add_quorum_device(lab, stage.nodes)
-    return Cluster(lab)
+    pair = Cluster(lab)
+    for (
+        node
+    ) in stage.nodes:  # while its new corosync.conf is on trial, a node starts a stopped Corosync again
+        pair.until(node, "! test -e /var/lib/kvorum/corosync-trial.json")
+    return pair
 
 
 def test_the_returning_node_takes_the_adopted_configuration_and_keeps_its_own(pair: Cluster) -> None:
