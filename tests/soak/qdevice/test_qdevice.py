@@ -361,6 +361,8 @@ def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster)
         assert "4 votes, quorum 3" in set_up(pair, "--force", "--algorithm", "ffsplit")
     leave_output = leave_before_the_others_reload(pair)
     assert ("lms with 2 votes, which does not fit 2 nodes" in leave_output) == SOAK
+    if SOAK:  # n3 and the QDevice had a majority, and two of four votes are none, so the wait is right
+        pair.run_ok("n1", "pvecm", "adopt", "--yes")
     pair.settled(NODES)
     if SOAK:
         assert "3 votes, quorum 2" in set_up(pair, "--force")
