@@ -72,14 +72,19 @@ def trouble(vnet: Vnet, node: str, host: Host) -> str:
     return ""
 
 
-def reported(networks: Networks, node: str, report: Report) -> dict[str, str]:
-    """Returns the worst that a node's report tells of each vnet."""
-    stranded = {
+def reported(networks: Networks, reports: Mapping[str, Report]) -> dict[str, str]:
+    """Returns the worst that the nodes' reports tell of each vnet. Among equals, the first node wins."""
+    ordered = sorted(reports.items(), reverse=True)
+    found = {
         name: f"node {node} has no default route, so the NAT of network '{name}' leads nowhere; give it one"
+        for node, report in ordered
         for name, vnet in networks.vnets.items()
         if vnet.has_nat and name in report.serving and not report.has_way_out
     }
-    return stranded | report.troubles | report.failures | report.faults
+    for rank in zip(*((each.troubles, each.failures, each.faults) for _, each in ordered), strict=True):
+        for told in rank:
+            found |= told
+    return found
 
 
 def refusals(before: Networks, after: Networks, hosts: Mapping[str, Host]) -> Iterator[str]:

@@ -28,7 +28,7 @@ async def find(
     node, networks = store.node, stored.applied(store)
     found = [*_of_files(store, networks), *_of_guests(registry, loader, follower)]
     served = {name for each in stored.reports(store).values() for name in each.serving}
-    for name, text in checks.reported(networks, node, report).items():
+    for name, text in checks.reported(networks, {node: report}).items():
         is_spare = name in served and name not in report.serving and name not in report.faults
         severity = Severity.WARNING if is_spare else Severity.ERROR
         found.append(

@@ -123,10 +123,18 @@ def test_a_new_network_avoids_the_nodes_ranges_and_fits_the_smallest_link() -> N
 
 def test_nat_without_a_default_route_is_told_of_the_gateway_alone() -> None:
     stranded = Report(1, has_way_out=False, serving=("lab",))
-    assert "the NAT of network 'lab' leads nowhere" in checks.reported(networks(), "n1", stranded)["lab"]
-    assert not checks.reported(networks(), "n1", Report(1, has_way_out=False))
-    assert not checks.reported(networks(), "n1", Report(1, serving=("lab",)))
-    assert not checks.reported(networks(subnets=subnet(snat=False)), "n1", stranded)
+    assert "the NAT of network 'lab' leads nowhere" in checks.reported(networks(), {"n1": stranded})["lab"]
+    assert not checks.reported(networks(), {"n1": Report(1, has_way_out=False)})
+    assert not checks.reported(networks(), {"n1": Report(1, serving=("lab",))})
+    assert not checks.reported(networks(subnets=subnet(snat=False)), {"n1": stranded})
+
+
+def test_no_node_hides_a_worse_report_of_another() -> None:
+    rising = [Report(1, has_way_out=False, serving=("lab",))]
+    rising += [Report(1, **{kind: {"lab": kind}}) for kind in ("troubles", "failures", "faults")]
+    for milder, worse in itertools.combinations(rising, 2):
+        for reports in ({"n1": milder, "n2": worse}, {"n1": worse, "n2": milder}):
+            assert checks.reported(networks(), reports) == worse.troubles | worse.failures | worse.faults
 
 
 def test_a_probe_that_cannot_be_sent_is_no_silence() -> None:

@@ -171,14 +171,14 @@ def _rows(ctx: Context) -> Iterator[NetworkRow]:
     if not (running or pending):
         return
     reports, users, forwards = stored.reports(store), changes.users(store), forward_rows(ctx)
-    troubles = [checks.reported(stored.applied(store), *each) for each in sorted(reports.items())]
+    troubles = checks.reported(stored.applied(store), reports)
     for name, vnet in sorted({**pending, **running}.items()):
         row = _row(vnet)
         if name not in running or vnet != pending.get(name):
             row["state"] = (
                 "new" if name not in running else "changed" if name in entries[Kind.VNET] else "deleted"
             )
-        if trouble := vnet.refusal or next((each[name] for each in troubles if name in each), ""):
+        if trouble := vnet.refusal or troubles.get(name):
             row["trouble"] = trouble
         for node in (node for node, each in reports.items() if vnet.is_private and name in each.serving):
             row["gateway-node"] = node

@@ -104,7 +104,7 @@ async def view(ctx: Context, p: NodePath) -> str:
 def _vnets(ctx: Context, zone: str) -> list[VnetStatus]:
     store, rows = ctx.store, []
     networks, report = stored.applied(store), stored.reports(store).get(store.node, stored.Report())
-    troubles = checks.reported(networks, store.node, report)
+    troubles = checks.reported(networks, {store.node: report})
     for name in sorted(name for name, own in stored.named(store).items() if own == zone):
         vnet = networks.vnets.get(name)
         if vnet and (error := vnet.refusal or troubles.get(name)):
