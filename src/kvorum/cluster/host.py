@@ -218,4 +218,4 @@ class Host:
 
     async def _is_active(self, unit: str) -> bool:
         async with Systemd() as systemd:
-            return await systemd.active_state(unit) in ("active", "activating", "reloading")
+            return await systemd.is_running(unit)

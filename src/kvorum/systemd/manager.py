@@ -173,6 +173,10 @@ class Systemd:
         )
         return str(value.value)
 
+    async def is_running(self, unit: str) -> bool:
+        """Returns whether a unit runs or is starting."""
+        return await self.active_state(unit) in ("active", "activating", "reloading")
+
     async def enable(self, units: Sequence[str]) -> None:
         """Make units start at boot."""
         await self._call_manager("EnableUnitFiles", "asbb", [list(units), False, True])

@@ -21,7 +21,6 @@ from kvorum.corosync.connection import connected
 from kvorum.systemd import Systemd
 
 UNIT = "corosync-qdevice.service"
-_RUNNING = ("active", "activating", "reloading")
 CERTUTIL = Path("/usr/sbin/corosync-qdevice-net-certutil")
 TOOL_S = 30.0
 INSTALL_S = 300.0
@@ -159,7 +158,7 @@ class LocalDevice:
     async def active(self) -> bool:
         """Returns whether the daemon is running."""
         async with Systemd() as systemd:
-            return await systemd.active_state(UNIT) in _RUNNING
+            return await systemd.is_running(UNIT)
 
     async def start(self, *, restart: bool) -> None:
         """Start the daemon now and at every boot. With ``restart``, restart it if it is already running."""
@@ -172,7 +171,7 @@ class LocalDevice:
             await systemd.reset_failed(UNIT)
             await systemd.enable([UNIT])
             # The unit requires Corosync, so its start would undo an administrator's stop of that.
-            if await systemd.active_state(COROSYNC_UNIT) not in _RUNNING:
+            if not await systemd.is_running(COROSYNC_UNIT):
                 raise KvorumError("corosync on this node is stopped")
             await (systemd.restart if restart else systemd.start)(UNIT, mode="fail")
 
