@@ -22,7 +22,10 @@ from kvorum.storage.imports.vmware.vmdk import SECTOR, Extent
 Read = Callable[[int, int, int], bytes]
 """Returns the bytes at an offset, with a length. The third argument is up to where further reads follow."""
 MAX_RUNS = 4 << 20
-"""How many runs of grains the index holds, at 16 bytes each. For further ones, the tables are read again."""
+"""How many runs of grains the index holds, at 16 bytes each. For further ones, the tables are read again.
+
+Each such reading costs at most 0.2 % of the disk's size for seSparse, and 0.8 % for vmfsSparse.
+"""
 _SECTION = 1 << 15
 """The index divides the file into sections of this size. Each takes one request."""
 _PIECE = 2048
