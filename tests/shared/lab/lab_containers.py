@@ -65,13 +65,14 @@ class Container:
         return True
 
     def traces(self) -> list[str]:
-        """Lists what only a running container should have on its node."""
+        """Lists what only a running container should have on its node. A stopped one keeps its log."""
         vmid = self.vmid
         script = (
             f"ls -d /var/lib/lxc/{vmid} /run/kvorum-*/{vmid}* /sys/class/net/veth{vmid}* "
             f"/sys/fs/cgroup/lxc.slice/*{vmid}* 2>/dev/null; grep /{vmid}/ /proc/mounts; true"
         )
-        return self.cluster.run_ok(NODE, "sh", "-c", script).splitlines()
+        found = self.cluster.run_ok(NODE, "sh", "-c", script).splitlines()
+        return [each for each in found if not each.startswith("/run/kvorum-logs/")]
 
 
 def offered(cluster: Cluster, template: Path) -> str:
