@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import threading
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -167,5 +168,7 @@ class MemoryStore(Store):
         return self.value_changed[key].watch()
 
     def published(self, key: str) -> Mapping[str, bytes]:
+        if threading.current_thread() is not threading.main_thread():
+            asyncio.get_running_loop()  # the real store raises in a worker too
         now = time.monotonic()
         return {node: v for node, (v, until) in self._published.get(key, {}).items() if until > now}

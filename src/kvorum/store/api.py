@@ -285,7 +285,7 @@ class Store(ABC):
     def published(self, key: str) -> Mapping[str, bytes]:
         """Returns a mapping from each node's name to the value that it has published under ``key``.
 
-        Expired values are left out.
+        Expired values are left out. Only the event loop's thread may call this.
         """
 
     @abstractmethod

@@ -6,8 +6,10 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.firewall import one_guest, stored
+from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Texts
 from kvorum.store import Edit, Member, Membership
+from kvorum.store.node_versions import node_versions
 
 ON, OWN_FILE = "[OPTIONS]\nenable: 1\n", "nodes/n1/host.fw"
 
@@ -16,7 +18,8 @@ async def switched_on(store: MemoryStore, host: str = "") -> Edit:
     await store.write(OWN_FILE, host)
     edit = Edit(store)
     edit.write(stored.CLUSTER.path, ON)
-    one_guest.spare_others(edit, stored.CLUSTER.with_dependents(store), 100)
+    cluster, versions = stored.CLUSTER.with_dependents(store), node_versions(store)
+    await in_worker(lambda: one_guest.spare_others(edit, cluster, 100, versions))
     return edit
 
 

@@ -22,7 +22,7 @@ from kvorum.interface.result_schema import TROUBLE
 from kvorum.network.vnets.stored import applied
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
-from kvorum.store.node_versions import check_peers, need_feature
+from kvorum.store.node_versions import check_peers, need_feature, node_versions
 
 _Policy = Literal["ACCEPT", "REJECT", "DROP"]
 
@@ -158,10 +158,11 @@ async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
         await _set(call, p, lambda edit: _refuse_nodes_errors(edit, call))
         return
     check_peers(call.ctx.store, "The firewall")
+    versions = node_versions(call.ctx.store)
 
     def arm(edit: Edit) -> None:
         if p.only_guest is not None:
-            one_guest.spare_others(edit, call.target, p.only_guest)
+            one_guest.spare_others(edit, call.target, p.only_guest, versions)
         refuse_enabling_errors(edit, call.target)
         _refuse_nodes_errors(edit, call)
         edit.update(stored.CONSENT_FILE, stored.GIVEN)
