@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from lab_cluster import roots_of
-from lab_tools.vm import Vm, image_of
+from lab_tools.vm import PROCESSOR, Vm, image_of
 
 from kvorum.lab.plan import Plan
 from kvorum.selftest import guest
@@ -71,7 +71,7 @@ HOTPLUG = "numa: 1; hotplug: memory"
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
     if os.geteuid() != 0:
         pytest.skip("a test kernel boots the lab's root file system, which only root can build")
-    options = ("-cpu", "max,la57=off,phys-bits=39")
+    options = ("-cpu", f"{PROCESSOR},phys-bits=39")
     with Vm(image_of(roots_of(Plan(1))["node"]), tmp_path_factory.mktemp("vm"), 2048, options) as vm:
         yield vm
 

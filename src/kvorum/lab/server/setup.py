@@ -51,9 +51,14 @@ DISK_BYTES = 60 << 30
 """The size of the system disk /dev/vda and of the empty disk /dev/vdb (sparse files)."""
 _DYNAMIC_ADDRESSES = (220, 250)
 """The range of last octets that DHCP gives to cards that have no reservation."""
+_PROCESSOR = "max,la57=off,phys-bits=39,erms=off,fsrm=off,fsrs=off"
+"""Many desktop processors have 39 address bits.
+
+With the "fast string" flags, Linux and libc copy memory by an instruction that QEMU emulates byte by byte.
+"""
 _KERNEL_ARGUMENTS = (
     "root=/dev/vda ro console=ttyS0 quiet systemd.show_status=no mitigations=off nokaslr cryptomgr.notests "
-    "random.trust_cpu=on no_timer_check kvm.halt_poll_ns=0"
+    "random.trust_cpu=on no_timer_check kvm.halt_poll_ns=0 init_on_alloc=0"
 )
 """Most of these save emulated instructions. A polling KVM would keep the emulated processor busy."""
 
@@ -108,8 +113,7 @@ def qemu_argv(machine: plan.Machine, places: plan.Places, emulator: Path, clock:
         *("-name", machine.name, "-nodefaults", "-display", "none", "-no-reboot", "-S"),
         # The chipset's watchdog can reset the machine only if the board's "no reboot" pin is off.
         *("-machine", "q35", "-global", "ICH9-LPC.noreboot=off", "-m", str(MEMORY_MIB)),
-        # Many desktop processors have 39 address bits.
-        *("-accel", "tcg,tb-size=1024", "-cpu", "max,la57=off,phys-bits=39", "-smp", "1"),
+        *("-accel", "tcg,tb-size=1024", "-cpu", _PROCESSOR, "-smp", "1"),
         # The clock advances by one nanosecond per instruction, so time limits hold on a busy host too.
         *("-icount", "shift=0,sleep=on", "-rtc", f"base={clock:%Y-%m-%dT%H:%M:%S},clock=vm"),
         *("-kernel", str(own.kernel), "-initrd", str(own.initrd), "-append", _KERNEL_ARGUMENTS),

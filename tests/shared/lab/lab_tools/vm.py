@@ -37,11 +37,13 @@ PYTHON = "/usr/lib/kvorum/bin/python"
 BOOT_S = 180.0
 """The time limit for a boot, in seconds. Booting usually takes 10 s, but a busy host needs much longer."""
 COMMAND_S = 120.0
+PROCESSOR = "max,la57=off,erms=off,fsrm=off"
+"""Copies memory faster than plain ``max``; ``kvorum.lab.server.setup`` says why."""
 _STORE = Path(__file__).parents[2] / "memory_store.py"
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
     "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on "
-    "modprobe.blacklist=kvm_amd,kvm_intel no_timer_check"
+    "modprobe.blacklist=kvm_amd,kvm_intel no_timer_check init_on_alloc=0"
 )
 
 
@@ -242,7 +244,7 @@ def arguments(image: VmImage, folder: Path, memory_mib: int) -> list[str]:
     """Returns QEMU's command line. QEMU exits when the machine reboots, or when its parent process ends."""
     return [
         *("setpriv", "--pdeathsig", "KILL", PROGRAM),
-        *("-machine", "q35", "-accel", "tcg", "-cpu", "max,la57=off", "-smp", "1", "-m", str(memory_mib)),
+        *("-machine", "q35", "-accel", "tcg", "-cpu", PROCESSOR, "-smp", "1", "-m", str(memory_mib)),
         *("-nodefaults", "-display", "none", "-no-reboot", "-qmp", "stdio"),
         *("-serial", f"file:{folder / 'console'}"),
         *("-kernel", str(image.kernel), "-initrd", str(image.initrd), "-append", _KERNEL_ARGUMENTS),
