@@ -43,8 +43,9 @@ _STORE = Path(__file__).parents[2] / "memory_store.py"
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (
     "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on "
-    "modprobe.blacklist=kvm_amd,kvm_intel no_timer_check init_on_alloc=0"
+    "modprobe.blacklist=kvm_amd,kvm_intel no_timer_check init_on_alloc=0 norandmaps"
 )
+"""QEMU 7.2 translates a library again for each address, so random addresses make programs start slowly."""
 
 
 def image_of(root: Path, *, zfs: bool = False, full: bool = False) -> VmImage:
