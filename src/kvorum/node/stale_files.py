@@ -25,12 +25,26 @@ def remove(paths: Paths, vmids: Container[int], now: float) -> None:
     """Remove the stale files. ``vmids`` are the guests of this node. This call blocks."""
     for path, max_age_s in _candidates(paths, vmids):
         with contextlib.suppress(OSError):
-            if now - path.lstat().st_mtime <= max_age_s:
-                continue
-            if path.is_dir() and not path.is_symlink():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
+            if now - path.lstat().st_mtime > max_age_s:
+                _delete(path)
+
+
+def remove_connections(folder: Path) -> None:
+    """Remove the keys and sockets of replication runs, whose processes have ended with a killed daemon.
+
+    Call this before the first run.
+    """
+    for path in list(folder.glob("[0-9]*")):
+        if path.suffix in (".tls", ".out", ".nbd"):
+            with contextlib.suppress(OSError):
+                _delete(path)
+
+
+def _delete(path: Path) -> None:
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink()
 
 
 def _candidates(paths: Paths, vmids: Container[int]) -> Iterator[tuple[Path, float]]:

@@ -3,6 +3,9 @@
 import os
 from pathlib import Path
 
+from built import daemon_in
+from memory_store import MemoryStore
+
 from kvorum.core.paths import Paths
 from kvorum.node import stale_files
 
@@ -44,3 +47,12 @@ def test_only_what_nothing_needs_is_removed(tmp_path: Path) -> None:
     stale_files.remove(Paths.under(tmp_path), {100}, NOW)
     assert {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()} == set(NEEDED)
     assert not (tmp_path / UNUSED).exists()
+
+
+async def test_a_new_daemon_removes_the_keys_and_sockets_of_its_predecessors_runs(tmp_path: Path) -> None:
+    folder, kept = Paths.under(tmp_path).run / "replication", "sessions/100-0/server.tls/keys.psk"
+    for name in ("100-0.tls/keys.psk", "100-0.out.tls/keys.psk", "100-0.out", "100-0.nbd", kept):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).touch()
+    daemon_in(tmp_path, MemoryStore("n1"))
+    assert os.listdir(folder) == ["sessions"] and (folder / kept).exists()
