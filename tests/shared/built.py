@@ -43,8 +43,9 @@ class Nobody(Peers):
 
 
 def daemon_in(
-    root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None, *, lazy: bool = False
-) -> Daemon:
+    root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None, *, lazy: bool = False,
+    resources: type[PlainHostResources] = PlainHostResources,
+) -> Daemon:  # fmt: skip
     """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user.
 
     Unless it is ``lazy``, all components are active, because a daemon that does not run follows no trigger.
@@ -60,7 +61,7 @@ def daemon_in(
         realms=[GeneratedPassword(PASSWORD)],
         sendmail=root / "sendmail",
         files=HostFiles(root / "etc"),
-        resources=PlainHostResources(),
+        resources=resources(),
         facts=facts,
         find_accelerator=find_accelerator,
         root=root / "host",

@@ -13,7 +13,7 @@ import pytest
 import stand_ins
 from built import Nobody, daemon_in
 from command_lines import FACTS
-from memory_store import MemoryStore
+from memory_store import MemoryStore, refuse_worker_threads
 from skips import require_qemu
 
 from kvorum.core.errors import Unreachable
@@ -31,6 +31,8 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.vm.hibernate.hibernation import Hibernator
 from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.qemu import process
+from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage import Storages
 from kvorum.store import Change, Expect, File, Member, Membership, Operation, Revision, Store
 from kvorum.vm.machine.capabilities import query_features
@@ -140,6 +142,7 @@ class NodeView(Store):
         return self._shared.watch_published(key)
 
     def published(self, key: str) -> Mapping[str, bytes]:
+        refuse_worker_threads()
         return dict(self._published.get(key, {}))  # a copy, as from a real store: caches compare it later
 
     async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
@@ -152,11 +155,21 @@ class NodeView(Store):
         await self._shared.adopt(without_quorum=without_quorum)
 
 
+class OwnUids(PlainHostResources):
+    """Runs each guest under its own uid, which needs root."""
+
+    def identity(self, vmid: int) -> process.Identity:
+        return process.Identity(70_000 + vmid, 70_000 + vmid, ())
+
+
 class Node(Peers):
     """The services of one node, without its background work. Its calls to other nodes go to ``peers``."""
 
-    def __init__(self, name: str, root: Path, shared: MemoryStore, facts: NodeFacts | None) -> None:
-        self._root, self.paths = root, Paths.under(root)
+    def __init__(
+        self, name: str, root: Path, shared: MemoryStore, facts: NodeFacts | None,
+        resources: type[PlainHostResources] = PlainHostResources,
+    ) -> None:  # fmt: skip
+        self._root, self.paths, self._resources = root, Paths.under(root), resources
         self.store = NodeView(name, shared)
         self.peers: Peers = Nobody()
         self._build(facts or FACTS)
@@ -166,7 +179,7 @@ class Node(Peers):
         self._build(self.manager.starter.facts)
 
     def _build(self, facts: NodeFacts) -> None:
-        self.services = daemon_in(self._root, self.store, facts, self).services
+        self.services = daemon_in(self._root, self.store, facts, self, resources=self._resources).services
         get = self.services.get
         self.storages, self.manager, self.incoming = get(Storages), get(GuestManager), get(Incoming)
         self.unfinished, self.clones, self.templates = get(Unfinished), get(Clones), get(Templates)

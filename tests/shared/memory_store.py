@@ -19,6 +19,12 @@ from kvorum.store.names import check_lease
 from kvorum.store.tree import Tree
 
 
+def refuse_worker_threads() -> None:
+    """Raises where the real store's ``published`` would. A synchronous test may still call that."""
+    if threading.current_thread() is not threading.main_thread():
+        asyncio.get_running_loop()
+
+
 class MemoryStore(Store):
     """A complete ``Store`` that keeps its files in memory.
 
@@ -168,7 +174,6 @@ class MemoryStore(Store):
         return self.value_changed[key].watch()
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        if threading.current_thread() is not threading.main_thread():
-            asyncio.get_running_loop()  # the real store raises in a worker too
+        refuse_worker_threads()
         now = time.monotonic()
         return {node: v for node, (v, until) in self._published.get(key, {}).items() if until > now}

@@ -22,6 +22,7 @@ import guests_world
 import msgspec
 from memory_store import MemoryStore
 
+import kvorum
 from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
@@ -40,8 +41,6 @@ from kvorum.operations.migration.departure import until_gone
 from kvorum.operations.migration.options import MigrationOptions
 from kvorum.operations.migration.source import Migration, Services
 from kvorum.operations.vm.change import Changes
-from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.qemu.process import Identity
 from kvorum.storage import Storages, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
@@ -71,23 +70,17 @@ starter.ATTACH_DEADLINE_S = opened.DEADLINE_S = SLOW_S
 mounts.ANSWER_DEADLINE_S = mounts.MOUNT_DEADLINE_S = SLOW_S
 
 
-class OwnUids(PlainHostResources):
-    def identity(self, vmid: int) -> Identity:
-        return Identity(70_000 + vmid, 70_000 + vmid, ())
-
-
 class Client(guests_world.Node):
     """A node that mounts the storage through its own network."""
 
     def __init__(self, name: str, shared: MemoryStore, facts: Any) -> None:
-        super().__init__(name, Path("/run/nodes", name), shared, facts)
+        super().__init__(name, Path("/run/nodes", name), shared, facts, guests_world.OwnUids)
         self.name, self.root = name, Path("/mnt", name, "nas")
         self._read = self.store.read
         self.store.read = self._with_own_path  # type: ignore[method-assign]
         own_mounts = mounts.Mounts(self.paths.run / "mounts", lambda storage: "secret", run=self._run)
         claimants = self.storages.volumes._claimants
         Storages.__init__(self.storages, self.store, self.paths, claimants, own_mounts)
-        self.manager.starter.resources = OwnUids()
         self.changes = Changes(self.manager, self.storages, self.unfinished)
 
     def _with_own_path(self, path: str) -> File | None:
@@ -108,8 +101,9 @@ class Client(guests_world.Node):
         return programs.run((*enter, *command), deadline_s, stdin, environment)
 
     async def publish(self) -> None:
-        record = features.own_advertised("0.4.0")
+        record = features.own_advertised(kvorum.__version__)
         await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record._asdict()))
+        await self.store.write(features.version_file_path(self.name), features.render_version_file(record))
         guests = statistics.encode_records(self.manager.records(), compressed=False)
         await self.store.publish(statistics.KEY, guests)
 

@@ -19,8 +19,6 @@ from kvorum.core.small_files import value_in
 from kvorum.lifecycle.vm import usb_watch
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.qemu import inquiry
-from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.qemu.process import Identity
 from kvorum.vm.machine import plug, starter
 from kvorum.vm.passthrough import host_devices, sysfs
 
@@ -31,11 +29,6 @@ starter.READY_DEADLINE_S = starter.ATTACH_DEADLINE_S = sysfs.DEADLINE_S = host_d
 )
 inquiry._DEADLINE_S = plug.UNPLUG_DEADLINE_S = SLOW_S
 usb_watch.RETRY_S = 3600.0  # only events may help
-
-
-class OwnUids(PlainHostResources):
-    def identity(self, vmid: int) -> Identity:
-        return Identity(70_000 + vmid, 70_000 + vmid, ())
 
 
 def run(*command: str) -> str:
@@ -85,7 +78,6 @@ async def until(condition: object) -> None:
 class Walk:
     def __init__(self, node: guests_world.Node) -> None:
         self.node = node
-        node.manager.starter.resources = OwnUids()
 
     async def start(self, vmid: int, text: str) -> None:
         settings = f"memory: 64; vga: none; kvm: 0; freeze: 1; {text}".replace("; ", "\n")
@@ -118,7 +110,6 @@ class Walk:
     async def restart_daemon(self) -> None:
         await self.node.manager.detach()
         self.node.rebuild()
-        self.node.manager.starter.resources = OwnUids()
 
     async def what_the_node_needs(self) -> None:
         boot = Path("/sys/class/block/vda/device").resolve().parent.name
@@ -310,7 +301,9 @@ async def main() -> None:
     root = Path(f"/run/node-{os.getpid()}")
     root.mkdir()
     (root / "host").symlink_to("/")
-    node = guests_world.Node("n1", root, MemoryStore("n1"), await guests_world.qemu_facts())
+    node = guests_world.Node(
+        "n1", root, MemoryStore("n1"), await guests_world.qemu_facts(), guests_world.OwnUids
+    )
     if sys.argv[1] == "usb":
         usb_walk = UsbWalk(node)
         await usb_walk.come_and_go()

@@ -149,7 +149,7 @@ with tempfile.TemporaryDirectory() as folder:
 def test_a_crash_is_reported_also_if_pvedaemon_was_away(cluster: Cluster, busybox: Container) -> None:
     def reports() -> int:
         rows = cluster.get(NODE, "/cluster/log")
-        return sum(f"CT {busybox.vmid} has crashed" in row["msg"] for row in rows)
+        return sum(row["msg"].startswith(f"CT {busybox.vmid} has crashed") for row in rows)
 
     kill = "kill -9 $(cat /run/kvorum-lxc/{}/{}.pid)".format
     away = (

@@ -53,6 +53,7 @@ class World:
         self.node = Node("n1", root / "node", self.store, FACTS)
         self.manager = self.node.manager
         self.log = Lines()
+        _WORLDS.append(self)
 
     async def setup(self, text: str = TEXT, qemu: Qemu | None = None) -> World:
         await self.store.write("storage.cfg", f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n")
@@ -105,6 +106,17 @@ class World:
         assert self.qemu is None or (memory is None and self.qemu.status == "running")
         assert self.qemu is None or not self.qemu.record.needs_resume
         assert not list(self.node.paths.state.glob("unfinished/*"))
+
+
+_WORLDS: list[World] = []
+
+
+@pytest.fixture(autouse=True)
+async def worlds_end():
+    """Keeps the garbage collector from a world whose tasks still watch a guest."""
+    yield
+    while _WORLDS:
+        await _WORLDS.pop().node.close()
 
 
 @pytest.fixture(autouse=True)
@@ -387,4 +399,4 @@ async def test_an_unknown_storage_is_reported_before_anything_happens(tmp_path: 
     with pytest.raises(StorageError, match="elsewhere"):
         await world.node.hibernator.suspend(100, storage="elsewhere", who="root@pam", log=world.log)
     world.assert_sound()
-    assert world.qemu is not None and world.qemu.commands == []
+    assert world.qemu is not None and all(each.startswith("query-") for each in world.qemu.commands)

@@ -91,7 +91,7 @@ async def test_an_import_needs_rights_on_the_source_the_vm_and_the_target(
     await three_nodes.call("POST", "/access/users", {"userid": "anna@pve"})
     with pytest.raises(PermissionDenied):
         await three_nodes.call("GET", "/kvorum/nodes/n1/import-plan", {"source": SOURCE}, user="anna@pve")
-    for path in ("/storage/nas", "/vms/100", "/storage/local"):
+    for path in ("/vms/100", "/storage/nas", "/storage/local"):
         with pytest.raises(PermissionDenied, match=path):
             await three_nodes.call("POST", IMPORT, REQUEST, user="anna@pve")
         role = "PVEVMAdmin" if path == "/vms/100" else "PVEDatastoreUser"

@@ -57,7 +57,7 @@ import json, sys
 print(*(row["node"] for row in json.load(sys.stdin) if row["vmid"] == 100))')
 if [ "$node" ]; then
     pvesh create "/nodes/$node/qemu/100/status/stop"
-    pvesh delete "/nodes/$node/qemu/100"
+    pvesh delete "/nodes/$node/qemu/100" --purge 1
 fi
 qm create 100 --memory 64 --scsi0 shared:1
 """,

@@ -225,6 +225,7 @@ def test_an_interrupted_unconfirmed_change_is_undone_at_the_next_start(pair: Clu
     pair.settled(("n1", "n2"))
     assert (addresses(pair, "vmbr0"), configured(pair)) == ([f"{BRIDGE}/24"], INTERFACES)
     pair.run_ok("n1", "pvesh", "delete", "/nodes/n1/network")
+    pair.until("n1", "pvesh set /nodes/n1/network", 90)  # refused while the rollback checks the connections
 
 
 def test_a_guest_with_a_tag_does_not_start_on_a_kernel_without_vlans(pair: Cluster) -> None:
