@@ -26,6 +26,7 @@ ORDER = (
     "guests",
     "storage",
     "network",
+    "networks",
     "users",
     "replication",
     "backup",

@@ -55,4 +55,4 @@ async def test_a_new_daemon_removes_the_keys_and_sockets_of_its_predecessors_run
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).touch()
     daemon_in(tmp_path, MemoryStore("n1"))
-    assert os.listdir(folder) == ["sessions"] and (folder / kept).exists()
+    assert list(folder.iterdir()) == [folder / "sessions"] and (folder / kept).exists()
