@@ -79,10 +79,8 @@ def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> di
         elif (program, name) in _FILES:
             result[name] = _absolute(value)
         elif (program, name) in _FILES_OR_VOLUMES:
-            is_guest = (
-                (program, name) == ("qm", "archive") and "vmid" not in parameters and _GUEST.fullmatch(value)
-            )
-            result[name] = value if is_guest else _file_or_volume(value)
+            is_source = (program, name) == ("qm", "archive") and "vmid" not in parameters
+            result[name] = _source_of_files(value) if is_source else _file_or_volume(value)
         elif program == "qm" and "import-from=" in value:
             result[name] = _IMPORT.sub(lambda m: f"import-from={_file_or_volume(m['source'])}", value)
     return result
@@ -122,6 +120,15 @@ def _file_or_descriptor(name: str) -> str:
     path = _absolute(name)
     path = {"/dev/stdin": "/dev/fd/0", "/dev/stdout": "/dev/fd/1"}.get(path, path)
     return re.sub(r"^/(?:dev|proc/self)/fd/", f"/proc/{os.getpid()}/fd/", path)
+
+
+def _source_of_files(name: str) -> str:
+    """Returns the source of ``qm files`` or ``qm extract``. Raises ``UsageFailure`` for a bare id."""
+    if _GUEST.fullmatch(name):
+        return name
+    if re.fullmatch(r"\w[\w-]*", name) and not os.path.lexists(name):
+        raise UsageFailure(f"400 archive: '{name}' is no file; for an entry of a timeline, write VMID:{name}")
+    return _file_or_volume(name)
 
 
 def _file_or_volume(name: str) -> str:

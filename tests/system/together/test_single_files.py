@@ -175,7 +175,7 @@ async def test_a_failed_extraction_leaves_nothing(nodes: ThreeNodes, monkeypatch
             await extracted(nodes, source, path)
         assert not list(nodes.root.glob("out-*"))
 
-    await refused("100", "/a", "no backup of VM 100")
+    await refused("100", "/a", "no backup of VM 100 was found; check the VMID")
     await refused(archive(nodes, 1, "gz"), "/a", "only be read as a whole")
     await refused(volume := archive(nodes, 2), "/a", "'/a' does not exist")
     free, usage = iter([1 << 40, 1 << 40, 0]), shutil.disk_usage("/")

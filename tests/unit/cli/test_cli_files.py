@@ -66,3 +66,8 @@ def test_keys_are_read_from_their_file() -> None:
     assert resolve_files("qm", {"sshkeys": "key.pub"}) == {"sshkeys": "ssh-ed25519%20AAAA%20eva%0A"}
     with pytest.raises(UsageFailure, match=r"can't read the file 'gone\.pub': No such file"):
         resolve_files("qm", {"sshkeys": "gone.pub"})
+
+
+def test_a_timeline_id_without_its_vmid_is_not_taken_for_a_file() -> None:
+    with pytest.raises(UsageFailure, match="write VMID:backup-20260313-210004"):
+        resolve_files("qm", {"archive": "backup-20260313-210004"})

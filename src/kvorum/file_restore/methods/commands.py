@@ -63,7 +63,7 @@ class ExtractParameters(_Source):
 async def list_folder(ctx: Context, p: ListParameters) -> Encoded[list[FileRow]]:
     """List a folder in a backup, a snapshot or a replica."""
     path = bytes(guest_path(p.path))
-    node, name = await _locate(ctx, p.archive)
+    node, name, _ = await _locate(ctx, p.archive)
     if node != ctx.store.node:
         raise HandledBy(node)
     entries = await ctx.service(Sessions).entries(await sources.find(ctx, name, "archive"), path, _OPEN_S)
@@ -77,7 +77,7 @@ async def list_folder(ctx: Context, p: ListParameters) -> Encoded[list[FileRow]]
 async def extract_files(ctx: Context, p: ExtractParameters) -> Work:
     """Copy a file or a folder from a backup, a snapshot or a replica into a new folder on the node."""
     path, backup = guest_path(p.path), None
-    node, name = await _locate(ctx, p.archive)
+    node, name, entry_id = await _locate(ctx, p.archive)
     volume = name.volume or ""
     if node == ctx.store.node:
         if is_tar(volume) or is_of_container(volume) or (volume.startswith("/") and ".vma" not in volume):
@@ -86,8 +86,8 @@ async def extract_files(ctx: Context, p: ExtractParameters) -> Work:
             await sources.find(ctx, name, "archive")
 
     async def run(log: TaskLog) -> None:
-        if volume != p.archive:
-            log.line(f"reading '{volume or name.snapshot or name.copy}' on node '{node}'")
+        if entry_id:
+            log.line(f"reading {name.vmid}:{entry_id} on node '{node}'")
         async with extraction.new_target(Path(p.folder)) as files:
             if backup is None:
                 await extraction.from_source(ctx.service(Peers), node, name, path, files, log)
@@ -109,10 +109,13 @@ def guest_path(text: str) -> Path:
     return Path("/", path.lstrip("/"))
 
 
-async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name]:
-    """Returns a source with the node that reads it. A storage's name never begins with a digit."""
+async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name, str]:
+    """Returns the node that reads a source, the source, and its id if it was found in a timeline.
+
+    A storage's name never begins with a digit.
+    """
     if not (match := re.fullmatch(r"([0-9]{1,9})(?::(.+))?", text)):
-        return ctx.store.node, sources.Name(text)
+        return ctx.store.node, sources.Name(text), ""
     vmid = int(match[1])
     if match[2]:
         entry = await timeline.find(ctx, vmid, match[2])
@@ -124,12 +127,10 @@ async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name]:
         entries = (await timeline.read(ctx, vmid)).entries
         if not (backups := [each for each in entries if each.kind == "backup" and not each.earlier]):
             type = Registry(ctx.store).type_of(vmid)
-            raise KvorumError(
-                f"no backup of {type.label(vmid)} was found; write {vmid}:ID, with an id from "
-                f"'{type.command} timeline {vmid}'"
-            )
+            remedy = f"write {vmid}:ID, with an id from '{type.command} timeline {vmid}'"
+            if not entries:
+                remedy = "check the VMID, and that the backup's storage is online"
+            raise KvorumError(f"no backup of {type.label(vmid)} was found; {remedy}")
         entry = backups[0]
-    place = entry.places[0]
-    return place.node, sources.Name(
-        place.volid, vmid, entry.snapshot, entry.copy["copy"] if entry.copy else None
-    )
+    place, copy = entry.places[0], entry.copy["copy"] if entry.copy else None
+    return place.node, sources.Name(place.volid, vmid, entry.snapshot, copy), entry.id

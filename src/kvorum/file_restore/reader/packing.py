@@ -34,7 +34,7 @@ def _exactly(rest: int, pieces: Iterable[bytes], path: Parts) -> Iterator[bytes]
             break
         yield piece
     if rest:
-        raise Unreadable(f"{quoted(path)} is damaged: its size is wrong; choose another time")
+        raise Unreadable(f"{quoted(path)} is damaged: its size is wrong; choose another backup or snapshot")
 
 
 def as_tar(members: Iterable[Member]) -> Iterator[bytes]:

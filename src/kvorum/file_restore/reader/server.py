@@ -75,7 +75,9 @@ class Server:
         except KvorumError as error:
             return Answer(error=str(error))
         except OSError as error:
-            return Answer(error=f"the files can't be read ({error.strerror}); choose another time")
+            return Answer(
+                error=f"the files can't be read ({error.strerror}); choose another backup or snapshot"
+            )
         except MemoryError:
             return Answer(error="there are too many files; choose a smaller folder, or restore the guest")
         return Answer()
@@ -83,7 +85,7 @@ class Server:
     def _list(self, wanted: Parts) -> Answer:
         path, entry = self._tree.resolve(wanted)
         if not entry.is_folder:
-            raise Unreadable(f"{quoted(wanted)} is no folder; download it instead")
+            raise Unreadable(f"{quoted(wanted)} is no folder; download or extract it instead")
         entries = list(itertools.islice(self._tree.children(path), MAX_LISTED + 1))
         if len(entries) > MAX_LISTED:
             raise Unreadable(f"{quoted(wanted)} has more than {MAX_LISTED} entries; download it as a whole")

@@ -143,7 +143,9 @@ class Tree(ABC):
             path = (*(each.name for each in trail[1:]), name)
             if not trail[-1].is_folder or (entry := self.find(path)) is None:
                 self.check_present(path)
-                raise Unreadable(f"{quoted(path)} does not exist; check the path, or choose another time")
+                raise Unreadable(
+                    f"{quoted(path)} does not exist; check the path, or choose another backup or snapshot"
+                )
             if (target := self.link(path) if entry.type == "l" else b"").startswith(ONLY_WINDOWS):
                 raise Unreadable(
                     f"only Windows can read {quoted(path)}; restore or clone the whole VM instead"
