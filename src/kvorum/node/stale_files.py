@@ -29,13 +29,13 @@ def remove(paths: Paths, vmids: Container[int], now: float) -> None:
                 _delete(path)
 
 
-def remove_connections(folder: Path) -> None:
-    """Remove the keys and sockets of replication runs, whose processes have ended with a killed daemon.
+def remove_connections(paths: Paths) -> None:
+    """Remove the keys and sockets of the transfers that have ended with a killed daemon.
 
-    Call this before the first run.
+    Call this before the first transfer. Only the sessions of synchronous replication outlive a daemon.
     """
-    for path in list(folder.glob("[0-9]*")):
-        if path.suffix in (".tls", ".out", ".nbd"):
+    for path in [*paths.run.glob("replication/*"), *paths.run.glob("exports/*")]:
+        if path.name != "sessions":
             with contextlib.suppress(OSError):
                 _delete(path)
 
@@ -59,7 +59,6 @@ def _candidates(paths: Paths, vmids: Container[int]) -> Iterator[tuple[Path, flo
         (paths.state / "restic/cache", "*/snapshots/*/*"),
         # A killed daemon leaves its temporary files.
         (paths.state / "scratch", "tmp*"),
-        (paths.run / "replication", "tmp*"),
     ):
         yield from ((path, UNUSED_S) for path in list(folder.glob(pattern)))
 

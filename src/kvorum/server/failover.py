@@ -30,7 +30,6 @@ from kvorum.interface import ROOT, Router
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.node import stale_files
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
 from kvorum.operations.migration.copies import Copies
@@ -85,7 +84,6 @@ def replication(base: Base) -> Part:
     manager, points, notify = get(GuestManager), get(PointsInTime), get(Notifier).notify
     ha, unfinished = get(ManagedGuests), get(Unfinished)
     folder, failures = base.paths.run / "replication", get(DiskFailures)
-    stale_files.remove_connections(folder)
     _copies(base, folder)
     receiver, keeper, failovers, inventory = get(Receiver), get(CopyKeeper), get(Failovers), get(Inventory)
     replicas, last_states = receiver.replicas, get(LastStates)

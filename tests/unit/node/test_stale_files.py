@@ -18,7 +18,6 @@ STALE = {
     f"{USED}/snapshots/00/old": 31,
     f"{UNUSED}/data/00/pack": 31,
     "state/scratch/tmpabc/scsi0.qcow2": 31,
-    "run/replication/tmpabc/nbd": 31,
 }
 NEEDED = {
     "run/qemu/100.log": 999,
@@ -51,8 +50,16 @@ def test_only_what_nothing_needs_is_removed(tmp_path: Path) -> None:
 
 async def test_a_new_daemon_removes_the_keys_and_sockets_of_its_predecessors_runs(tmp_path: Path) -> None:
     folder, kept = Paths.under(tmp_path).run / "replication", "sessions/100-0/server.tls/keys.psk"
-    for name in ("100-0.tls/keys.psk", "100-0.out.tls/keys.psk", "100-0.out", "100-0.nbd", kept):
+    for name in (
+        "100-0.tls/keys.psk",
+        "100-0.out",
+        "100.back",
+        "tmpa/nbd",
+        "../exports/a.tls/keys.psk",
+        kept,
+    ):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).touch()
     daemon_in(tmp_path, MemoryStore("n1"))
     assert list(folder.iterdir()) == [folder / "sessions"] and (folder / kept).exists()
+    assert not list(folder.glob("../exports/*"))
