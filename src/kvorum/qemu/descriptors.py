@@ -114,8 +114,9 @@ def permission_hint(path: Path, uid: int) -> str:
         required = bits << 6 if stat.st_uid == uid else bits
         if not stat.st_mode & required:
             mode, verb = f"{stat.st_mode & 0o7777:04o}", "enter" if is_dir else "read"
+            remedy = "run: chmod o+x" if is_dir else "if it is no disk and has no secrets, run: chmod o+r"
             return (
-                f"uid {uid} may not {verb} '{component}' (mode {mode}, owner {stat.st_uid}); run: chmod "
-                f"o+{'x' if is_dir else 'r'} '{component}'"
+                f"uid {uid} may not {verb} '{component}' (mode {mode}, owner {stat.st_uid}); "
+                f"{remedy} '{component}'"
             )
     return ""

@@ -240,7 +240,8 @@ def test_a_file_that_qemu_cannot_access_is_reported_with_its_mode_and_the_remedy
         )
         folder.chmod(0o755)
         assert descriptors.permission_hint(file, uid) == (
-            f"uid {uid} may not read '{file}' (mode 0600, owner {owner}); run: chmod o+r '{file}'"
+            f"uid {uid} may not read '{file}' (mode 0600, owner {owner}); "
+            f"if it is no disk and has no secrets, run: chmod o+r '{file}'"
         )
         assert descriptors.with_permission_hint(f"Could not open '{file}': Permission denied", None).endswith(
             "denied"

@@ -216,8 +216,8 @@ class Migration:
         if Do.SERVE in state.attempted and Do.PREPARE not in state.attempted:
             raise LeavesSync(state.reason)
         if not state.committed:
-            node = self._manager.store.node
-            error = MigrationFailed(f"{self._label} was not migrated: {state.reason}; it stays on '{node}'")
+            node, reason = self._manager.store.node, state.reason.removesuffix(".")
+            error = MigrationFailed(f"{self._label} was not migrated: {reason}; it stays on '{node}'")
             error.because(ErrorCode.MIGRATION_FAILED, vmid=vmid, node=node).with_cause(self._cause)
             raise error.meaning(self._failure or Failure.NOT_HERE)
 
