@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -27,6 +28,7 @@ from lab_tools.vm import Vm, image_of
 from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster
+from kvorum.lab.guest.tools import unpacked_command
 from kvorum.lab.plan import Plan
 
 SCRIPTS = Path(__file__).with_name("firewall_node")
@@ -54,7 +56,11 @@ with subprocess.Popen(monitor, stdout=subprocess.PIPE, text=True) as events:
 
 def load(guests: int, rules: int, rounds: int) -> dict[str, object]:
     command = ["unshare", "--net", sys.executable, SCRIPTS / "changes.py", *map(str, (guests, rules, rounds))]
-    found = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+    nodes_nft = unpacked_command(cached_roots(Plan(1), find_deb("auto"))["node"], "usr/sbin/nft")
+    with tempfile.TemporaryDirectory() as folder:  # Debian 12's nft aborts on the rules
+        (nft := Path(folder, "nft")).write_text(f'#!/bin/sh\nexec {shlex.join(map(str, nodes_nft))} "$@"\n')
+        nft.chmod(0o755)
+        found = json.loads(subprocess.run([*command, nft], stdout=subprocess.PIPE, check=True).stdout)
     return {f"{name}_s": median(times) for name, times in found.pop("seconds").items()} | found
 
 

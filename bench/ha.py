@@ -87,12 +87,12 @@ def logged_at(cluster: DemoCluster, nodes: list[str], text: str, since: float) -
     return None
 
 
-def first_start(cluster: DemoCluster, nodes: list[str]) -> Callable[[], float]:
+def first_start(cluster: DemoCluster, nodes: list[str], vmid: int) -> Callable[[], float]:
     """Start watching for the guest's QEMU on these nodes.
 
     Returns a function that waits until QEMU appears, and then returns QEMU's start time.
     """
-    command = ["python3", "-c", _STARTED, "demo"]
+    command = ["python3", "-c", _STARTED, f"bench-{vmid}"]
     watches = [cluster.lab.popen(node, command, stdout=subprocess.PIPE) for node in nodes]
     outputs = [watch.stdout for watch in watches if watch.stdout is not None]
 
@@ -122,12 +122,13 @@ def one_round(cluster: DemoCluster, guest: Demonstration) -> dict[str, float]:
     """Cut the power of the guest's node, and time the recovery. Then power the node on again."""
     lost = assigned_node(cluster, cluster.nodes[0], guest.vmid)
     survivors = [node for node in cluster.nodes if node != lost]
-    started = first_start(cluster, survivors)
+    started = first_start(cluster, survivors, guest.vmid)
     with EchoWatch(cluster.lab, guest.address) as echo:
         time.sleep(1)  # let the watchers start
         began = time.monotonic()
         cluster.lab.cut(lost)
         start = started()
+        assert start > began, "the guest already ran on another node"
         figures = {"started": start - began, "answered": first_answer(echo, start) - began}
     figures["led"] = float(lost == cluster.nodes[0])
     for name, kind in STEPS.items():
@@ -215,6 +216,7 @@ def main() -> None:
         cluster.run(cluster.nodes[0], "pvesh", "set", "/cluster/options", "--ha", "timing=fast")
     for node in cluster.nodes:
         cluster.run(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
+    cluster.run(cluster.nodes[0], "qm", "set", str(guest.vmid), "--name", f"bench-{guest.vmid}")
     cluster.run(cluster.nodes[0], "ha-manager", "add", f"vm:{guest.vmid}")
     results = []
     try:
@@ -226,8 +228,9 @@ def main() -> None:
             print(f"round {number + 1}: {results[-1]}", file=sys.stderr)
         wait_until_settled(cluster, guest)
     finally:
+        last_node = assigned_node(cluster, cluster.nodes[0], guest.vmid)
         cluster.run(cluster.nodes[0], "ha-manager", "remove", f"vm:{guest.vmid}")
-        guest.remove(cluster.nodes[0])
+        guest.remove(last_node)
         if shape == "fence":
             fence_agents(cluster, on=False)
         if shape == "fast":

@@ -1,4 +1,4 @@
-"""Measures how long the loader takes for a change: ``changes.py GUESTS RULES ROUNDS``. Prints JSON.
+"""Measures how long the loader takes for a change: ``changes.py GUESTS RULES ROUNDS NFT``. Prints JSON.
 
 It runs as root in a network namespace of its own, with a store in memory. On a kernel that can't filter a
 bridge with state, the few rules per card that need it are left out, and the result says so.
@@ -21,6 +21,7 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "tests/shared"))
 from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
+from kvorum.firewall import kernel as kernel_module
 from kvorum.firewall import loader as loader_module
 from kvorum.firewall import stored
 from kvorum.firewall.kernel import Kernel
@@ -83,5 +84,6 @@ async def measure(guests: int, rules: int, rounds: int, paths: Paths) -> dict[st
 
 
 with tempfile.TemporaryDirectory() as folder:
+    kernel_module.NFT = sys.argv.pop()
     guests, rules, rounds = map(int, sys.argv[1:])
     print(json.dumps(asyncio.run(measure(guests, rules, rounds, Paths.under(Path(folder))))))
