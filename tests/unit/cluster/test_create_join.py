@@ -54,6 +54,15 @@ class FakeHost(Host):
         if self.fail == step:
             raise RuntimeError(f"{step} failed")
 
+    async def boot(self) -> None:
+        """Start the units, as systemd does. Debian enables Corosync's unit when it installs it."""
+        self.corosync_runs = self.configuration.exists()
+        await self.restart_store()
+
+    def bring_database_back(self, backup: str) -> None:
+        assert not self.store_runs
+        super().bring_database_back(backup)
+
     async def start_corosync(self) -> None:
         self.corosync_runs = True
         await self._reached("start_corosync")
@@ -251,6 +260,32 @@ async def test_a_join_broken_off_by_the_daemons_end_is_undone_at_its_next_start(
     assert alone_as_before(host, store)
     assert any("pvecm delnode" in line for line in log)
     await recover(cluster, log.append)
+
+
+@pytest.mark.parametrize(
+    ("kind", "step"),
+    [(plan.kind, step) for plan in (CREATE, JOIN) for step in plan.steps[: plan.steps.index(plan.commit)]],
+)
+async def test_a_change_is_undone_although_a_boot_has_started_the_units(
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch, kind: str, step: str
+) -> None:
+    cluster, host, store = node
+    log, save = list[str](), cluster.journal.save
+
+    def cut_after_the_step(*record: object) -> None:
+        if step in log:
+            raise DaemonDied
+        save(*record)
+
+    with monkeypatch.context() as patch, pytest.raises(DaemonDied):
+        patch.setattr(cluster.journal, "save", cut_after_the_step)
+        await (
+            create(cluster, TEXT, log.append) if kind == "create" else join(cluster, FakePeer(), log.append)
+        )
+    await host.boot()
+    with pytest.raises(SequenceFailed, match="interrupted"):
+        await recover(cluster, log.append)
+    assert alone_as_before(host, store)
 
 
 NOTES = {"host": "10.0.0.9", "fingerprint": ":".join(["AB"] * 32), "secret": "00" * 16}

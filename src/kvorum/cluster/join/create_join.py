@@ -6,6 +6,9 @@ a node joins, its database is moved to a backup and replaced by a copy of the cl
 The steps run in pvedaemon. The store runs in a separate daemon, pve-cluster. So when a step restarts
 pve-cluster, pvedaemon keeps running and reconnects to the store. The module ``saga`` carries out the steps,
 and the module ``peer`` calls the cluster member that admits the joining node.
+
+A boot between two steps starts the store, and Corosync if it has its files. So a step that takes a daemon's
+files away stops that daemon itself, whatever earlier steps have done.
 """
 
 from __future__ import annotations
@@ -85,8 +88,9 @@ class Cluster:
     The event wakes a background task, which finishes any remaining work (``service.finish``).
     """
 
-    def set_database_aside(self, backup: str) -> None:
-        """Move the store's database to the directory ``backup``. The caller must first stop the store."""
+    async def set_database_aside(self, backup: str) -> None:
+        """Stop the store, and move its database to the directory ``backup``."""
+        await self.host.stop_store()
         self.on_database_replaced()
         self.host.set_database_aside(backup)
 
@@ -161,6 +165,7 @@ class Creation:
         self.cluster.host.write_configuration(self.notes["configuration"])
 
     async def remove_local(self) -> None:
+        await self.cluster.host.stop_corosync()
         self.cluster.host.remove_configuration()
         await self.cluster.host.restart_store()
         await wait_quorate(self.cluster.store, QUORUM_WAIT_S, cluster=False)
@@ -224,9 +229,10 @@ class Joining:
             ) from error
 
     async def set_aside(self) -> None:
-        self.cluster.set_database_aside(self.notes["backup"])
+        await self.cluster.set_database_aside(self.notes["backup"])
 
     async def bring_back(self) -> None:
+        await self.cluster.host.stop_store()
         self.cluster.host.bring_database_back(self.notes["backup"])
 
     async def write_files(self) -> None:
@@ -234,6 +240,7 @@ class Joining:
         self.cluster.host.write_configuration(self.notes["configuration"])
 
     async def remove_files(self) -> None:
+        await self.cluster.host.stop_corosync()
         self.cluster.host.remove_configuration()
         self.cluster.host.remove_authkey()
 

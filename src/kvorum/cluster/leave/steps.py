@@ -47,7 +47,7 @@ class Leaving:
 
     async def set_aside(self) -> None:
         if not self.notes.get("last"):
-            self.cluster.set_database_aside(self.notes["backup"])
+            await self.cluster.set_database_aside(self.notes["backup"])
 
     async def remove_files(self) -> None:
         host = self.cluster.host

@@ -43,7 +43,7 @@ class FakeHost(Host):
     def __init__(self, store: MemoryStore, paths: Paths) -> None:
         super().__init__(store, paths)
         self.memory, self.database = store, paths.database
-        self.corosync_runs = True
+        self.corosync_runs = self.store_runs = True
         self.die = ""
 
     def _reached(self, step: str) -> None:
@@ -55,7 +55,13 @@ class FakeHost(Host):
         self._reached("stop_corosync")
 
     async def stop_store(self) -> None:
+        self.store_runs = False
         self._reached("stop_store")
+
+    def set_database_aside(self, backup: str) -> None:
+        self._reached("set_aside")
+        assert not self.store_runs
+        super().set_database_aside(backup)
 
     async def restart_store(self) -> None:
         if not self.database.exists():
@@ -245,7 +251,9 @@ async def test_the_last_node_keeps_its_files(
     assert store.read("nodes/n3/qemu-server/100.conf") is not None
 
 
-@pytest.mark.parametrize("die", ["stop_corosync", "stop_store", "restart_store", "restart_proxy"])
+@pytest.mark.parametrize(
+    "die", ["stop_corosync", "stop_store", "set_aside", "restart_store", "restart_proxy"]
+)
 async def test_a_leave_broken_off_after_the_list_is_finished_at_the_next_start(
     node: tuple[Cluster, FakeHost, MemoryStore], die: str
 ) -> None:
@@ -255,7 +263,7 @@ async def test_a_leave_broken_off_after_the_list_is_finished_at_the_next_start(
         await leave(cluster, "root@pam", lambda _: None, removed=False, last=False)
     if die == "restart_store":
         host.database.write_text("fresh")
-    host.die = ""
+    host.die, host.store_runs = "", True  # a boot starts the store
     await recover_leave(cluster, lambda _: None)
     assert is_standalone(host) and cluster.journal.load() is None
 
