@@ -17,7 +17,7 @@ from kvorum.access import (
     PamRealm,
     Realm,
 )
-from kvorum.cluster.keys.node_files import ensure_node_files
+from kvorum.cluster.join.create_join import node_files_at_start
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
@@ -69,7 +69,7 @@ async def running(
 async def _ensure_files(store: Store, paths: Paths) -> None:
     """Create this node's keys and certificates. Without quorum, continue with the existing ones."""
     try:
-        await ensure_node_files(store, paths)
+        await node_files_at_start(store, paths)
     except (NoQuorum, OutcomeUnknown) as error:
         log.warning("can't create or renew the files of this node now: %s", error)
 

@@ -10,7 +10,17 @@ from memory_store import MemoryStore
 
 from kvorum.cluster import service
 from kvorum.cluster.host import Host
-from kvorum.cluster.join.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
+from kvorum.cluster.join.create_join import (
+    CREATE,
+    JOIN,
+    Cluster,
+    changing,
+    cluster_on,
+    create,
+    join,
+    node_files_at_start,
+    recover,
+)
 from kvorum.cluster.join.withdrawal import Withdrawal
 from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.rename.local import LocalName
@@ -283,6 +293,8 @@ async def test_a_change_is_undone_although_a_boot_has_started_the_units(
             create(cluster, TEXT, log.append) if kind == "create" else join(cluster, FakePeer(), log.append)
         )
     await host.boot()
+    await node_files_at_start(store, cluster.paths)
+    assert bool(node_fingerprint(store, "n1")) == (kind == "create"), "a certificate prevents the withdrawal"
     with pytest.raises(SequenceFailed, match="interrupted"):
         await recover(cluster, log.append)
     assert alone_as_before(host, store)

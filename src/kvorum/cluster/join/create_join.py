@@ -103,11 +103,25 @@ def cluster_on(
     host: Host | None = None,
 ) -> Cluster:
     """Returns this node's ``Cluster``, which keeps its records in the state directory."""
-    journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
     return Cluster(
-        store, paths, files, host or Host(store, paths), journal, withdrawals, on_database_replaced
+        store, paths, files, host or Host(store, paths), _journal(paths), withdrawals, on_database_replaced
     )
+
+
+def _journal(paths: Paths) -> Journal:
+    return Journal(paths.state / "cluster-change.json")
+
+
+async def node_files_at_start(store: Store, paths: Paths) -> None:
+    """Create this node's keys and certificates, unless a join is unfinished. Raises like ``edit_files``.
+
+    A certificate tells the cluster that a node has joined. So it would keep a node whose join is undone.
+    """
+    with suppress(KvorumError):  # the recovery reports an unreadable journal
+        if (unfinished := _journal(paths).load()) and unfinished[0] == JOIN.kind:
+            return
+    await ensure_node_files(store, paths)
 
 
 def check_no_cluster_change(cluster: Cluster) -> None:
