@@ -12,6 +12,7 @@ from pathlib import Path
 
 from kvorum.core.paths import Paths
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.snapshots import memory_file
 
 INTERVAL_S = 3600.0
 GUEST_LOG_S = 86400.0
@@ -29,12 +30,13 @@ def remove(paths: Paths, vmids: Container[int], now: float) -> None:
                 _delete(path)
 
 
-def remove_connections(paths: Paths) -> None:
-    """Remove the keys and sockets of the transfers that have ended with a killed daemon.
+def remove_transfers(paths: Paths) -> None:
+    """Remove the keys, sockets and VMs' memory of the transfers that have ended with a killed daemon.
 
     Call this before the first transfer. Only the sessions of synchronous replication outlive a daemon.
     """
-    for path in [*paths.run.glob("replication/*"), *paths.run.glob("exports/*")]:
+    memory = paths.state.glob(f"{memory_file.TEMPORARY_PREFIX}*")
+    for path in [*paths.run.glob("replication/*"), *paths.run.glob("exports/*"), *memory]:
         if path.name != "sessions":
             with contextlib.suppress(OSError):
                 _delete(path)

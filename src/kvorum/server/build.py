@@ -179,7 +179,7 @@ def build(
 
     ``other_nodes`` returns the connection to the other nodes. Its argument signs this node's calls.
     """
-    stale_files.remove_connections(paths)
+    stale_files.remove_transfers(paths)
     base, tasks_part = _base(store, paths, machine, other_nodes)
     services, storages, get = base.services, base.storages, base.services.get
     components = services.add(Components, Components(base, COMPONENTS))

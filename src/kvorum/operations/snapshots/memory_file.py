@@ -1,7 +1,8 @@
 """Gives QEMU the file to which it saves a guest's memory, or from which it loads the memory.
 
 QEMU saves memory only to a regular file. For a block device or an image in Ceph, the memory therefore passes
-through a temporary file on the node's own disk. That file has no name, so a crash leaves nothing behind.
+through a temporary file on the node's own disk. qemu-img's sandbox can only show a file that has a name, so
+after a crash, the next daemon removes it (``node.stale_files``).
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from kvorum.storage.images.protocol import has_file
 from kvorum.storage.opened import OpenVolume
 from kvorum.vm.machine.starter import QemuStarter
 
+TEMPORARY_PREFIX = "vm-memory-"
 _FD_SET = 999
 _RESERVE_BYTES = 1 << 30
 """The space that stays free on the node's disk, which also has the cluster's configuration."""
@@ -89,8 +91,8 @@ def _temporary(folder: Path, vmid: int, size_bytes: int, remedy: str) -> Iterato
             f"the memory of VM {vmid} must pass through '{folder}', which has {free >> 20} MiB free and "
             f"needs {(size_bytes + _RESERVE_BYTES) >> 20} MiB; {remedy}"
         )
-    with tempfile.TemporaryFile(dir=folder) as file:
-        yield Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")
+    with tempfile.NamedTemporaryFile(prefix=TEMPORARY_PREFIX, dir=folder) as file:
+        yield Path(file.name)
 
 
 async def _take_back(guest: RunningGuest) -> None:
