@@ -48,6 +48,7 @@ osd_mon_report_interval = 1
 mon_data_avail_crit = 0
 auth_allow_insecure_global_id_reclaim = false
 osd_pool_default_size = 1
+mon_allow_pool_delete = true
 osd_crush_chooseleaf_type = 0
 osd_objectstore = memstore
 memstore_device_bytes = 4G

@@ -53,9 +53,11 @@ class Incidents:
                 self._note(f"    refused: {error}")
             else:
                 self._judge.find(f"'{command}' worked on {node}, but the VM's disks are on {home}")
-        if rng.random() < 0.5:
+        if deletes_job := rng.random() < 0.5:
             await self._remedies.insist(f"pvesr delete {job}")
         await self.start(guest, rng)
+        if deletes_job and guest.is_sync:  # its next job comes into sync only after another start
+            await self.stop(guest)
 
     async def damage(self, guest: Guest, rng: random.Random) -> None:
         """Remove a stopped guest's disk, or overwrite its header."""

@@ -322,7 +322,7 @@ async def test_a_stalled_pool_of_others_does_not_keep_a_guest_from_starting(clus
         await cluster.run("POST", f"{cluster.vm(100)}/status/start")
         await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n2", "online": 1})
     finally:
-        ceph.command("osd pool set", pool="stalled", var="min_size", val="1")
+        ceph.command("osd pool rm", pool="stalled", pool2="stalled", yes_i_really_really_mean_it=True)
     assert cluster.runs_on(100) == "n2"
 
 
