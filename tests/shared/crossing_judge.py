@@ -279,8 +279,9 @@ def lost_copies(
         if row.get("remark") in ("spare", "in-sync"):  # the primary has all its writes
             continue
         if row["origin"] in ("job", "former-job"):  # a job that is created again continues its replica
+            origins = {"job", "former-job"} if row["origin"] == "job" else {"job"}
             later = [
-                e for e in after if (e["node"], e["origin"]) == (node, "job") and e["time"] >= row["time"]
+                e for e in after if e["node"] == node and e["origin"] in origins and e["time"] >= row["time"]
             ]
             is_extra = row.get("note") == "kept until the next run" or row.get("remark") == "ahead"
             kept_for = 1 if is_extra else guest.points

@@ -196,6 +196,12 @@ def test_any_other_copy_stays_until_the_guest_is_started_from_it(origin: str) ->
     assert not lost_copies(guest, before, before) and not lost_copies(guest, before, [], released=["c1"])
 
 
+def test_a_job_replaces_its_restore_points_only_until_it_is_deleted() -> None:
+    kept = [copy(3, "former-job"), copy(2, "former-job")]
+    assert not lost_copies(GUESTS[1], [copy(1)], kept)
+    assert lost_copies(GUESTS[1], [copy(1, "former-job")], kept)
+
+
 def test_an_extra_restore_point_goes_with_the_next_run() -> None:
     assert lost_copies(GUESTS[1], [copy(1)], [copy(2)])
     assert not lost_copies(GUESTS[1], [copy(1) | {"note": "kept until the next run"}], [copy(2)])
