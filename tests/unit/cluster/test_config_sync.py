@@ -715,3 +715,14 @@ async def test_a_refusal_by_the_store_is_logged_at_once(
         assert follower._poll_interval_s() is None
         await store.publish(REFUSED, b"no such node")
         assert await asyncio.wait_for(notes.get(), 1) == "no such node"
+
+
+@pytest.mark.parametrize("configuration", [OLD, NEW], ids=["same", "newer"])
+async def test_a_file_that_an_undone_change_removes_meanwhile_is_not_written_again(
+    cluster: Cluster, store: MemoryStore, corosync: Corosync, monkeypatch, configuration: Configuration
+) -> None:
+    await store.write("corosync.conf", configuration.text)
+    follower = config_sync.CorosyncConfiguration.of(cluster, Others({}), print)
+    monkeypatch.setattr(follower._local, "effective_config", cluster.host.remove_configuration)
+    assert follower.stage(store.read("corosync.conf")) is None
+    assert not cluster.host.configuration.exists()

@@ -224,6 +224,8 @@ class CorosyncConfiguration:
             raise KvorumError(f"the cluster's configuration no longer has this node '{self._store.node}'")
         if (local := self._local.on_disk()) is not None and local.text == file.text:
             return None  # the file is already on disk and only has to be reloaded
+        if not self._host.configuration.exists():
+            return None  # the node has left its cluster while this thread waited for Corosync
         if old is not None:
             adds_node = any(old.node(node.name) is None for node in new.nodes)
             self._local.begin_trial(
