@@ -102,8 +102,9 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
             state = replace(state, finished=(first,))
         except KvorumError as error:
             log(str(error))
-    if committed(LEAVE, state):
-        # A reboot may have started the units again. All steps after the first can be repeated.
+    if committed(LEAVE, state) and cluster.host.configuration.exists():
+        # A reboot may have started the units again, so the steps are repeated. Without Corosync's files, the
+        # store has started with its new database, which must stay.
         state = replace(state, finished=(first,))
     state = interrupted(LEAVE, state, "the leave was interrupted, because pvedaemon ended")
     log(

@@ -268,6 +268,20 @@ async def test_a_leave_broken_off_after_the_list_is_finished_at_the_next_start(
     assert is_standalone(host) and cluster.journal.load() is None
 
 
+@pytest.mark.parametrize("die", ["restart_store", "restart_proxy"])
+async def test_a_resumed_leave_keeps_the_new_database(
+    node: tuple[Cluster, FakeHost, MemoryStore], die: str
+) -> None:
+    cluster, host, _ = node
+    host.die = die
+    with pytest.raises(DaemonDied):
+        await leave(cluster, "root@pam", lambda _: None, removed=False, last=False)
+    host.die = ""
+    host.database.write_text("has the new certificate")
+    await recover_leave(cluster, lambda _: None)
+    assert host.database.read_text() == "has the new certificate"
+
+
 @pytest.mark.parametrize("committed", [True, False])
 async def test_an_answer_that_was_lost_is_asked_for(
     node: tuple[Cluster, FakeHost, MemoryStore], committed: bool, monkeypatch: pytest.MonkeyPatch
