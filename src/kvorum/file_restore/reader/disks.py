@@ -42,7 +42,7 @@ _MEMBERS = (b"LVM2_member", b"linux_raid_member")
 _ENCRYPTED = (b"crypto_LUKS", b"BitLocker")
 _BOOT_PARTITIONS = (b"21686148-6449-6e6f-744e-656564454649", b"e3c9e316-0b5c-4db8-817d-f92df00215ae")
 """GRUB's and Microsoft's partitions without a file system."""
-_REMEDY = "choose an earlier backup or snapshot, or restore the whole VM"
+_REMEDY = "restore or clone the whole VM, or try an earlier backup or snapshot"
 
 
 class Appliance(ABC):
@@ -174,7 +174,7 @@ class DiskTree(Tree):
         others = [shown(joined(place)) for place in self._places if place not in closed]
         remedy = f"the readable files are in {plain_text.listed(others)}" if others else _REMEDY
         reason = plain_text.listed(reasons, 3) or "the disks have no known system"
-        raise Unreadable(f"{quoted(path)} can't be found, because {reason}; {remedy}")
+        raise Unreadable(f"{quoted(path)} can't be read, because {reason}; {remedy}")
 
     def _at(self, path: Parts) -> tuple[Tree, Parts]:
         """Returns the file system that has a path, and the path inside it."""
