@@ -114,7 +114,9 @@ async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
     monkeypatch.setattr(Clones, "make", note)
     monkeypatch.setattr(Mover, "move", note)
-    monkeypatch.setattr(source, "Migration", Noted)
+    # A module that is imported meanwhile would keep a replaced class.
+    monkeypatch.setattr(source.Migration, "__init__", Noted.__init__)
+    monkeypatch.setattr(source.Migration, "run", Noted.run)
     yield probe
     await world.close()
 
