@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from three_nodes import DEADLINE_S, ThreeNodes, until
+from three_nodes import ThreeNodes, until
 from unit.ha.test_ha_checks import cluster
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.features import SELFTEST, NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
@@ -121,9 +121,8 @@ async def test_a_drill_considers_what_else_could_fail(
     assert "resets the other node" not in await plan()
     await nodes.create(100, "n1")
     await nodes.manage(100)
-    async with asyncio.timeout(DEADLINE_S):  # until n1 reports its armed watchdog
-        while "resets the other node" not in await plan():
-            await asyncio.sleep(0.05)
+    await until(lambda: "n1" in nodes["n1"].service(Prospects).situation().armed)
+    assert "resets the other node" in await plan()
 
 
 async def test_only_the_test_vms_are_touched_and_kept_quiet(

@@ -749,6 +749,33 @@ async def test_a_stop_cuts_a_hanging_shutdown_short(
     assert (timeouts, world.guests.started) == ([timeout, 0], set())
 
 
+async def test_a_protected_node_stays_active_while_the_store_confirms_a_change(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_confirm, confirm = asyncio.Event(), Lrm._confirm_with_store
+    states, report = set(), agent_module.GuestAgent._report
+
+    async def noting(agent: Any, *arguments: Any) -> None:
+        is_denied = not agent._grant.until
+        await report(agent, *arguments)
+        if is_denied:
+            states.add(lrm_reports(world.store)["n1"].state)
+
+    async def slowly(lrm: Lrm) -> None:
+        await may_confirm.wait()
+        await confirm(lrm)
+
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.started == {100} and world.state() is State.STARTED)
+        monkeypatch.setattr(Lrm, "_confirm_with_store", slowly)
+        monkeypatch.setattr(agent_module.GuestAgent, "_report", noting)
+        await world.configure("vm: 100\n\tcomment changed\n")
+        await until(lambda: bool(states))
+        may_confirm.set()
+        assert states == {"active"}
+
+
 async def test_without_ha_the_agent_has_no_timer_and_still_finds_a_new_lrm(world: World) -> None:
     async with running(world.agent().reconciler):
         await elapse(60)

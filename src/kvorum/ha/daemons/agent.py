@@ -458,7 +458,7 @@ class GuestAgent(Participant):
         """
         queued, behind = self._starts.queued[: reports.MAX_WAITING], self._starts.behind
         report = LrmReport(
-            "active" if needed and self._grant.until else "idle",
+            "active" if needed and (self._grant.is_protected or self._grant.until) else "idle",
             self._agent.mode,
             0,
             dict(self._agent.results),

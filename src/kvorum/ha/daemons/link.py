@@ -75,6 +75,11 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     watchdog: WatchdogReport = WatchdogReport()
     has_waiver: bool = False
     """Whether the watchdog is disarmed, and the store has acknowledged a waiver (``Agent.has_waiver``)."""
+    is_protected: bool = False
+    """Whether the node has a lease and an armed watchdog. An LRM of Kvorum 0.4 leaves this out.
+
+    After each change of HA's files, even such a node gets a denial until the store has confirmed the change.
+    """
 
 
 class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):

@@ -514,20 +514,23 @@ class Lrm:
 
     def _send_grants(self) -> None:
         liveness, version = self._liveness, self._version
-        ready = (
+        may_act = liveness is not None and liveness.may_act(self._clock(), version)
+        is_protected = (
             liveness is not None
-            and liveness.may_act(self._clock(), version)
+            and liveness.lease.holds(self._clock())
             and bool(self._guard.armed)
             and not self._guard.is_resetting
             and self._guard.disk.has_succeeded
         )
+        ready = may_act and is_protected
         until = liveness.lease.until if ready and liveness is not None else 0.0
         watchdog = self._watchdog_report()
         reason = "" if ready else self._refusal(watchdog)
         has_waiver = self._waiver.acknowledged and not self._guard.armed
         grant = Grant(
-            until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog, has_waiver
-        )
+            until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog, has_waiver,
+            is_protected,
+        )  # fmt: skip
         for link in self._links - self._crm_links:
             link.send(grant)
         if liveness is not None and liveness.question is not None:
