@@ -118,12 +118,12 @@ class Host:
 
     def remove_authkey(self) -> None:
         """Remove Corosync's keys."""
-        self.authkey.unlink(missing_ok=True)
-        self.next_authkey.unlink(missing_ok=True)
+        durable.remove(self.authkey)
+        durable.remove(self.next_authkey)
 
     def remove_configuration(self) -> None:
         """Remove Corosync's configuration."""
-        self.configuration.unlink(missing_ok=True)
+        durable.remove(self.configuration)
 
     def mark_removed(self, message: str) -> None:
         """Record that the cluster removed this node. The store turns read-only at its next status update."""
