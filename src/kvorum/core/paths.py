@@ -84,6 +84,21 @@ class Paths(NamedTuple):
         return self.run / "pvedaemon.sock"
 
     @property
+    def replication_run(self) -> Path:
+        """The keys and sockets of replication's transfers."""
+        return self.run / "replication"
+
+    @property
+    def sync_sessions(self) -> Path:
+        """The servers of synchronous replicas, which outlive pvedaemon."""
+        return self.replication_run / "sessions"
+
+    @property
+    def exports_run(self) -> Path:
+        """The keys and sockets of the disks and archives that backups and restores read."""
+        return self.run / "exports"
+
+    @property
     def removal_marker(self) -> Path:
         """A file that exists if the cluster has removed this node. It says why the node is read-only."""
         return self.database.with_name("removed-from-cluster")

@@ -33,11 +33,11 @@ def remove(paths: Paths, vmids: Container[int], now: float) -> None:
 def remove_transfers(paths: Paths) -> None:
     """Remove the keys, sockets and VMs' memory of the transfers that have ended with a killed daemon.
 
-    Call this before the first transfer. Only the sessions of synchronous replication outlive a daemon.
+    Call this before the first transfer.
     """
     memory = paths.state.glob(f"{memory_file.TEMPORARY_PREFIX}*")
-    for path in [*paths.run.glob("replication/*"), *paths.run.glob("exports/*"), *memory]:
-        if path.name != "sessions":
+    for path in [*paths.replication_run.glob("*"), *paths.exports_run.glob("*"), *memory]:
+        if path != paths.sync_sessions:
             with contextlib.suppress(OSError):
                 _delete(path)
 

@@ -170,14 +170,14 @@ def restores(base: Base) -> Part:
     add, get, storages, state = base.services.add, base.services.get, base.storages, base.paths.state
     manager, unfinished = get(GuestManager), get(Unfinished)
     local = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
-    remote = RemoteArchives(base.peers, base.paths.run / "exports")
+    remote = RemoteArchives(base.peers, base.paths.exports_run)
     add(Restoring, RestoreWork(local, remote))
     add(RemoteBackups, RemoteTars(remote))
     add(BlockBackups, StoredBlocks(storages, get(Views)))
     removal = Removal(manager, storages, unfinished)
     tests = add(RestoreTests, RestoreTests(manager, storages, local, removal, state / "restore-tests"))
     get(Recovery).add(tests.finisher)
-    return add(Exports, Exports(base.store, base.paths.run / "exports")).running()
+    return add(Exports, Exports(base.store, base.paths.exports_run)).running()
 
 
 @component("backup.twins", records=["{state}/owed-copies", "{state}/backup-copies"], needs=["restores"])
@@ -189,7 +189,7 @@ def twins(base: Base) -> Part:
     from kvorum.container.volumes.views import Views
 
     add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state
-    writer = Writer(get(GuestManager), get(Views), state / "backup-copies", base.paths.run / "exports")
+    writer = Writer(get(GuestManager), get(Views), state / "backup-copies", base.paths.exports_run)
     get(Recovery).add(add(Writer, writer).finisher)
     copier = Copier(store, base.storages, base.peers, writer, get(Exports))
     owed = add(Twins, Twins(store, base.storages, base.tasks, copier, state / "owed-copies"))

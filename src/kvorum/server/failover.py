@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from pathlib import Path
 
 from kvorum.core.loading import load
 from kvorum.core.problems import Problem
@@ -83,11 +82,11 @@ def replication(base: Base) -> Part:
     get, marks = base.services.get, Marks(store)
     manager, points, notify = get(GuestManager), get(PointsInTime), get(Notifier).notify
     ha, unfinished = get(ManagedGuests), get(Unfinished)
-    folder, failures = base.paths.run / "replication", get(DiskFailures)
-    _copies(base, folder)
+    failures = get(DiskFailures)
+    _copies(base)
     receiver, keeper, failovers, inventory = get(Receiver), get(CopyKeeper), get(Failovers), get(Inventory)
     replicas, last_states = receiver.replicas, get(LastStates)
-    sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
+    sender = add(Sender, Sender(manager, storages, points, base.peers, base.paths.replication_run))
     reader = get(FreshnessReader)
     sessions = add(
         Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)
@@ -140,7 +139,7 @@ def replication(base: Base) -> Part:
     return part
 
 
-def _copies(base: Base, folder: Path) -> None:
+def _copies(base: Base) -> None:
     """Create the services that keep this node's replicas and last states."""
     add, get = base.services.add, base.services.get
     store, storages, state = base.store, base.storages, base.paths.state
@@ -152,9 +151,9 @@ def _copies(base: Base, folder: Path) -> None:
         replicas,
         get(Renames),
         SessionHost(
-            store, storages, replicas, manager.starter.resources, folder / "sessions", state / "overlays"
+            store, storages, replicas, manager.starter.resources, base.paths.sync_sessions, state / "overlays"
         ),
-        folder,
+        base.paths.replication_run,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.before_run(request),
         after_run=lambda request: last_states.after_run(request),
