@@ -74,6 +74,11 @@ class State:
     undone: tuple[str, ...] = ()
     failure: str = ""
 
+    @property
+    def to_undo(self) -> list[str]:
+        """The steps that are still to be undone after a failure, in the order in which they began."""
+        return [step for step in self.begun if self.failure and step not in self.undone]
+
 
 @dataclass(frozen=True, slots=True)
 class Do:
@@ -102,8 +107,7 @@ Action: TypeAlias = Do | Undo | Done
 def decide(plan: Plan[C], state: State) -> Action:
     """Returns what a plan does next: carry out a step, undo a step, or end."""
     if state.failure:
-        remaining = [step for step in state.begun if step not in state.undone]
-        return Undo(remaining[-1]) if remaining else Done(state.failure)
+        return Undo(state.to_undo[-1]) if state.to_undo else Done(state.failure)
     remaining = [step for step in plan.steps if step not in state.finished]
     return Do(remaining[0]) if remaining else Done()
 

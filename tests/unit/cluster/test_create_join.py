@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from built import Nobody
@@ -293,11 +294,32 @@ async def test_a_change_is_undone_although_a_boot_has_started_the_units(
             create(cluster, TEXT, log.append) if kind == "create" else join(cluster, FakePeer(), log.append)
         )
     await host.boot()
+    if host.corosync_runs:
+        with monkeypatch.context() as patch, pytest.raises(OSError, match="no bus"):
+            patch.setattr(host, "stop_corosync", AsyncMock(side_effect=OSError("no bus")))
+            await recover(cluster, log.append)
     await node_files_at_start(store, cluster.paths)
     assert bool(node_fingerprint(store, "n1")) == (kind == "create"), "a certificate prevents the withdrawal"
     with pytest.raises(SequenceFailed, match="interrupted"):
         await recover(cluster, log.append)
     assert alone_as_before(host, store)
+
+
+@pytest.mark.parametrize("kind", ["create", "join"])
+async def test_the_files_come_back_although_systemd_refuses_everything(
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    cluster, host, _ = node
+
+    def log(line: str) -> None:
+        if line == "start corosync":
+            for name in ("start_corosync", "stop_corosync", "stop_store", "restart_store"):
+                monkeypatch.setattr(host, name, AsyncMock(side_effect=OSError("no bus")))
+
+    with pytest.raises(SequenceFailed, match="not all changes were reverted: no bus"):
+        await (create(cluster, TEXT, log) if kind == "create" else join(cluster, FakePeer(), log))
+    assert not host.configuration.exists() and not host.authkey.exists()
+    assert host.database.read_text() == "old"
 
 
 NOTES = {"host": "10.0.0.9", "fingerprint": ":".join(["AB"] * 32), "secret": "00" * 16}

@@ -6,9 +6,6 @@ a node joins, its database is moved to a backup and replaced by a copy of the cl
 The steps run in pvedaemon. The store runs in a separate daemon, pve-cluster. So when a step restarts
 pve-cluster, pvedaemon keeps running and reconnects to the store. The module ``saga`` carries out the steps,
 and the module ``peer`` calls the cluster member that admits the joining node.
-
-A boot between two steps starts the store, and Corosync if it has its files. So a step that takes a daemon's
-files away stops that daemon itself, whatever earlier steps have done.
 """
 
 from __future__ import annotations
@@ -45,6 +42,8 @@ Log = Callable[[str], None]
 
 RENUMBER = "give guests free ids"
 """The name of a join's optional first step, which renumbers guests if their ids are already taken."""
+_WRITE_CREATED, _WRITE_JOINED = "write corosync configuration to /etc/corosync", "write corosync files"
+_STOP_STORE = "stop pve-cluster service"
 
 
 class Peer(Protocol):
@@ -88,9 +87,8 @@ class Cluster:
     The event wakes a background task, which finishes any remaining work (``service.finish``).
     """
 
-    async def set_database_aside(self, backup: str) -> None:
-        """Stop the store, and move its database to the directory ``backup``."""
-        await self.host.stop_store()
+    def set_database_aside(self, backup: str) -> None:
+        """Move the store's database to the directory ``backup``. The caller must first stop the store."""
         self.on_database_replaced()
         self.host.set_database_aside(backup)
 
@@ -179,7 +177,6 @@ class Creation:
         self.cluster.host.write_configuration(self.notes["configuration"])
 
     async def remove_local(self) -> None:
-        await self.cluster.host.stop_corosync()
         self.cluster.host.remove_configuration()
         await self.cluster.host.restart_store()
         await wait_quorate(self.cluster.store, QUORUM_WAIT_S, cluster=False)
@@ -193,7 +190,7 @@ CREATE: Plan[Creation] = Plan(
     (
         Step("generate corosync authentication key", Creation.make_key, Creation.remove_key),
         Step("write corosync configuration to the store", Creation.write_store, Creation.remove_from_store),
-        Step("write corosync configuration to /etc/corosync", Creation.write_local, Creation.remove_local),
+        Step(_WRITE_CREATED, Creation.write_local, Creation.remove_local),
         Step(
             "start corosync",
             lambda steps: steps.cluster.host.start_corosync(),
@@ -243,10 +240,9 @@ class Joining:
             ) from error
 
     async def set_aside(self) -> None:
-        await self.cluster.set_database_aside(self.notes["backup"])
+        self.cluster.set_database_aside(self.notes["backup"])
 
     async def bring_back(self) -> None:
-        await self.cluster.host.stop_store()
         self.cluster.host.bring_database_back(self.notes["backup"])
 
     async def write_files(self) -> None:
@@ -254,7 +250,6 @@ class Joining:
         self.cluster.host.write_configuration(self.notes["configuration"])
 
     async def remove_files(self) -> None:
-        await self.cluster.host.stop_corosync()
         self.cluster.host.remove_configuration()
         self.cluster.host.remove_authkey()
 
@@ -295,12 +290,12 @@ JOIN: Plan[Joining] = Plan(
     (
         Step("request addition of this node", Joining.request, Joining.withdraw),
         Step(
-            "stop pve-cluster service",
+            _STOP_STORE,
             lambda steps: steps.cluster.host.stop_store(),
             lambda steps: steps.cluster.host.restart_store(),
         ),
         Step("backup old database", Joining.set_aside, Joining.bring_back),
-        Step("write corosync files", Joining.write_files, Joining.remove_files),
+        Step(_WRITE_JOINED, Joining.write_files, Joining.remove_files),
         Step(
             "start corosync",
             lambda steps: steps.cluster.host.start_corosync(),
@@ -356,20 +351,25 @@ async def recover(cluster: Cluster, log: Log) -> None:
         return
     kind, state, notes = unfinished
     if kind == CREATE.kind:
-        await _resume(CREATE, Creation(cluster, notes), cluster.journal, notes, log, state)
+        await _resume(CREATE, Creation(cluster, notes), cluster, notes, log, state)
     elif kind == JOIN.kind:
         from kvorum.cluster.join.peer import JournaledPeer  # loads aiohttp, which is rarely needed
 
         joining = Joining(cluster, JournaledPeer(cluster.store.node, notes), notes, log)
-        await _resume(_join_plan(notes), joining, cluster.journal, notes, log, state)
+        await _resume(_join_plan(notes), joining, cluster, notes, log, state)
 
 
 async def _resume(
-    plan: Plan[C], steps: C, journal: Journal, notes: dict[str, str], log: Log, state: State
+    plan: Plan[C], steps: C, cluster: Cluster, notes: dict[str, str], log: Log, state: State
 ) -> None:
     state = interrupted(plan, state, f"the {plan.kind} was interrupted, because pvedaemon ended")
     log(f"found an unfinished {plan.kind}; {'undoing it' if state.failure else 'continuing it'}")
-    await carry_out(plan, steps, journal, notes, log, state)
+    # A boot has started the units again. If one can't be stopped, the journal stays for the next attempt.
+    if _STOP_STORE in state.to_undo:
+        await cluster.host.stop_store()
+    if {_WRITE_CREATED, _WRITE_JOINED} & {*state.to_undo}:
+        await cluster.host.stop_corosync()
+    await carry_out(plan, steps, cluster.journal, notes, log, state)
 
 
 def _join_plan(notes: Mapping[str, str]) -> Plan[Joining]:

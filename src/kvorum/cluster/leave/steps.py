@@ -22,6 +22,7 @@ from kvorum.core.reconciler import until
 OUTCOME_WAIT_S = 40.0
 _POLL_S = 1.0
 _LOCAL_WAIT_S = 60.0
+_SET_ASIDE = "backup old database"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +48,7 @@ class Leaving:
 
     async def set_aside(self) -> None:
         if not self.notes.get("last"):
-            await self.cluster.set_database_aside(self.notes["backup"])
+            self.cluster.set_database_aside(self.notes["backup"])
 
     async def remove_files(self) -> None:
         host = self.cluster.host
@@ -66,7 +67,7 @@ LEAVE: Plan[Leaving] = Plan(
         Step("take this node out of the cluster", Leaving.remove_from_cluster),
         Step("stop corosync", lambda steps: steps.cluster.host.stop_corosync()),
         Step("stop pve-cluster service", lambda steps: steps.cluster.host.stop_store()),
-        Step("backup old database", Leaving.set_aside),
+        Step(_SET_ASIDE, Leaving.set_aside),
         Step("remove corosync files", Leaving.remove_files),
         Step("start pve-cluster service", lambda steps: steps.cluster.host.restart_store()),
         Step("generate node files", Leaving.node_files),
@@ -102,7 +103,7 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
             state = replace(state, finished=(first,))
         except KvorumError as error:
             log(str(error))
-    if committed(LEAVE, state) and cluster.host.configuration.exists():
+    if committed(LEAVE, state) and (_SET_ASIDE not in state.finished or cluster.host.configuration.exists()):
         # A reboot may have started the units again, so the steps are repeated. Without Corosync's files, the
         # store has started with its new database, which must stay.
         state = replace(state, finished=(first,))
