@@ -43,6 +43,7 @@ _FILES = {
 }
 """Parameters whose value is the path of a file or folder."""
 _FILES_OR_VOLUMES = {
+    ("pct", "archive"),
     ("pct", "ostemplate"),
     ("qm", "archive"),
     ("qm", "manifest"),
@@ -51,7 +52,7 @@ _FILES_OR_VOLUMES = {
 }
 """Parameters whose value is the path of a file or the id of a volume (``STORAGE:NAME``)."""
 _GUEST = re.compile(r"[0-9]+(:.+)?")
-"""A source of ``qm extract`` that names a guest."""
+"""A source of ``qm extract`` or ``pct extract`` that names a guest."""
 _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 
 
@@ -79,7 +80,7 @@ def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> di
         elif (program, name) in _FILES:
             result[name] = _absolute(value)
         elif (program, name) in _FILES_OR_VOLUMES:
-            is_source = (program, name) == ("qm", "archive") and "vmid" not in parameters
+            is_source = program != "qmrestore" and name == "archive" and "vmid" not in parameters
             result[name] = _source_of_files(value) if is_source else _file_or_volume(value)
         elif program == "qm" and "import-from=" in value:
             result[name] = _IMPORT.sub(lambda m: f"import-from={_file_or_volume(m['source'])}", value)

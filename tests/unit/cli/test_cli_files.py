@@ -68,6 +68,10 @@ def test_keys_are_read_from_their_file() -> None:
         resolve_files("qm", {"sshkeys": "gone.pub"})
 
 
-def test_a_timeline_id_without_its_vmid_is_not_taken_for_a_file() -> None:
+@pytest.mark.parametrize("program", ["qm", "pct"])
+def test_the_source_of_single_files_is_a_file_or_a_guest_but_no_bare_id(program: str) -> None:
+    assert resolve_files(program, {"archive": "a.tar"}) == {"archive": str(Path.cwd() / "a.tar")}
+    for source in ("100", "100:before", "local:backup/a.tar"):
+        assert resolve_files(program, {"archive": source}) == {"archive": source}
     with pytest.raises(UsageFailure, match="write VMID:backup-20260313-210004"):
-        resolve_files("qm", {"archive": "backup-20260313-210004"})
+        resolve_files(program, {"archive": "backup-20260313-210004"})
