@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -183,8 +184,13 @@ class Client:
         return await self.site.call(node or self.healthy_node(), verb, path, parameters)
 
     async def get(self, path: str, **parameters: object) -> Any:
-        """Returns the answer to a GET request."""
-        return await self.call("GET", path, parameters)
+        """Returns the answer to a GET request. It follows a guest, which HA may move back at any time."""
+        try:
+            return await self.call("GET", path, parameters)
+        except KvorumError as error:
+            if not (moved := re.search(r"'nodes/(\w+)/.*does not exist: .* is on node '(\w+)'", str(error))):
+                raise
+        return await self.call("GET", path.replace(f"/nodes/{moved[1]}/", f"/nodes/{moved[2]}/"), parameters)
 
     async def run(self, verb: str, path: str, parameters: Mapping[str, object] = {}) -> None:
         """Call a method, and wait for its task if it starts one."""
