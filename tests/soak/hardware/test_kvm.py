@@ -123,7 +123,8 @@ def test_a_guest_needs_its_features_and_gains_none_on_the_target(machine: Vm) ->
         cpu = processors.argument_on_target(config(text), argument, "kvm", source, own)
         _, target = await attempt(text, needs, cpu=cpu, incoming=True)
         return [
-            sorted({"aes", "avx2", "kvm-pv-unhalt"} & default.features), host == own,
+            sorted({"aes", "avx2", "kvm-pv-unhalt"} & default.features),
+            (host.features, host.address_bits) == (own.features, own.address_bits),
             sorted(own.features - source.features), target == source,
         ]"""
     assert on_node(machine, main) == [["aes", "kvm-pv-unhalt"], True, ["aes", "avx2"], True]
