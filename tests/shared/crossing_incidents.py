@@ -116,7 +116,8 @@ class Incidents:
         """Stop a guest, and compare all bytes of its disks with each replica. Returns how many there are."""
         api, site, vmid = self._api, self._site, guest.vmid
         home = await self.stop(guest)
-        config, rows = await api.get(f"{await api.vm(vmid)}/config"), await self._replicas(guest)
+        config = await api.get(f"{await api.vm(vmid)}/config", current=True)  # a removal may be pending
+        rows = await self._replicas(guest)
         for row in rows:
             node, spare = row["node"], f"/nodes/{row['node']}/{guest.type}/{SPARE}"
 
@@ -132,7 +133,7 @@ class Incidents:
                 return []
 
             await api.until_none(uncloned)
-            clone = await api.get(f"{spare}/config")
+            clone = await api.get(f"{spare}/config", current=True)
             for key in row["disks"].split():
                 images = site.image(home, volume_of(config, key)), site.image(node, volume_of(clone, key))
                 command = ["qemu-img", "compare", "-U", *images]

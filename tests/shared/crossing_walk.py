@@ -556,6 +556,13 @@ class Walk:
     # Incidents
 
     async def _incident(self, step: Step) -> None:
+        async def unreturned() -> list[str]:
+            """HA moves a guest back only when its replica has caught up. The incident would miss it."""
+            return [f"HA does not move {step.guest.sid} back"] * (
+                step.guest.vmid in await self._about_to_move()
+            )
+
+        await self._api.until_none(unreturned)
         self._counts[f"incidents '{step.name}'"] += 1
         self._note(f"INCIDENT {step}")
         ways = {
@@ -676,7 +683,7 @@ class Walk:
             self._counts["replicas compared"] += count
 
     async def _check_volumes(self) -> None:
-        """Destroy the guests and their last states. Every volume that remains must have been listed."""
+        """Destroy the guests and their listed copies. Every volume that remains must have been listed."""
         api, nodes = self._api, self._site.nodes
         self._note("checking for stray volumes")
         for vmid in self._vmids:  # the list of leftovers skips running guests
@@ -695,6 +702,14 @@ class Walk:
             self._note(f"  {node} lists: {row['why']}")
         for node, vmid in {(node, row["vmid"]) for node, row in leftovers if row["kind"] == "last-state"}:
             await api.run("POST", f"/kvorum/nodes/{node}/leftovers", {"last-state": vmid})
+        set_aside, jobs = {(n, r["vmid"]) for n, r in leftovers if r["kind"] == "replica"}, await api.jobs()
+        for guest in self._site.guests:
+            for row in reversed(await self._administrator.copies(guest) if set_aside else []):
+                has_no_job = row.get("job") not in (None, *(job["id"] for job in jobs))
+                if has_no_job and (row["node"], guest.vmid) in set_aside:
+                    await self._remedies.type(
+                        f"pvesr delete-copy {guest.vmid} {row['copy']} --node {row['node']}"
+                    )
         for vmid in self._vmids:
             await api.run("DELETE", await api.vm(vmid), {"purge": True})
         shared = ("shared", self._site.disk_storages["shared"])
