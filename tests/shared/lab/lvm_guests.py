@@ -21,6 +21,7 @@ from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import arrival, preparation, transfer
+from kvorum.operations.volumes import unfinished
 from kvorum.storage import Storages, space, stray_ids
 from kvorum.storage import service as storage_service
 from kvorum.storage import storages as storages_module
@@ -212,7 +213,7 @@ def allow_for_emulation():
     """Three nodes share one emulated processor. At their usual pace, their periodic work takes all of it."""
     three_nodes.DEADLINE_S = lvm_group.DEADLINE_S = 600.0
     storages_module.CONTENT_DEADLINE_S = preparation.CONTENT_DEADLINE_S = 120.0
-    arrival.ARRIVE_S = transfer.STALL_S = 120.0
+    arrival.ARRIVE_S = transfer.STALL_S = unfinished.FREE_DEADLINE_S = 120.0
     if "failover" not in sys.argv:  # HA needs the nodes' reports on their storages
         storage_service.TICK_S = stray_ids.INTERVAL_S = 600.0
     space.MIN_WATCH_S = 30.0

@@ -255,10 +255,16 @@ async def guests_signatures() -> None:
 async def other_node() -> None:
     """Another node, with /run/lvm and /etc/lvm of its own, makes a group on a LUN that this one saw empty."""
     lun, kind = new_disk("lun"), storage("lvm", vgname="san", shared="1")
-    sh("vgs; grep -q ^scan: /run/lvm/hints")
+    sh("udevadm settle; vgs; grep -q ^scan: /run/lvm/hints")
     await refused("no volume group 'san'", kind.activate())
-    sh(f"unshare -m sh -euc 'mount -t tmpfs run /run/lvm; mount -t tmpfs etc /etc/lvm; vgcreate san {lun}'")
-    assert "san" not in sh("vgs")
+    sh("udevadm control --stop-exec-queue")  # udev would not notice another node's writes
+    try:
+        own_files = "mount -t tmpfs run /run/lvm; mount -t tmpfs etc /etc/lvm"
+        sh(f"unshare -m sh -euc '{own_files}; vgcreate san {lun}'")
+        assert "san" not in sh("vgs")
+        await kind.activate()
+    finally:
+        sh("udevadm control --start-exec-queue")
     assert await kind.free(await kind.allocate(100, MIB))
 
 
@@ -431,6 +437,8 @@ async def twenty_disks() -> None:
 
 Path(f"/tmp/{GROUP}").write_bytes(b"old " * (24 * MIB))
 sh(f"vgcreate {GROUP} $(losetup --find --show /tmp/{GROUP})")
-asyncio.run(globals()[sys.argv[1]]())
-sh(f"vgchange -an {GROUP}; losetup -D; rm /tmp/{GROUP}*")
+try:
+    asyncio.run(globals()[sys.argv[1]]())
+finally:  # the next check needs the memory, and must not find these groups
+    sh(f"vgchange -an; losetup -D; rm /tmp/{GROUP}*")
 print("done")

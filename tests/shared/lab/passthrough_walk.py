@@ -58,8 +58,9 @@ def assemble(disk: str) -> str:
     md, name = Path("/sys/block/md0/md"), Path(disk).name
     for file, value in (
         *(("metadata_version", "none"), ("level", "raid1"), ("raid_disks", "1")),
-        *(("new_dev", Path(f"/sys/class/block/{name}/dev").read_text()), (f"dev-{name}/slot", "0")),
-        *(("component_size", "368640"), ("array_state", "active")),
+        ("new_dev", Path(f"/sys/class/block/{name}/dev").read_text()),
+        (f"dev-{name}/offset", "2048"),  # otherwise, udev activates the volume on the bare disk
+        *((f"dev-{name}/slot", "0"), ("component_size", "368640"), ("array_state", "active")),
     ):
         (md / file).write_text(value)
     if "nas" not in run("vgs", "--noheadings", "--options", "vg_name", "--devices", "/dev/md0"):

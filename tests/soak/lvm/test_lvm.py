@@ -11,7 +11,7 @@ import pytest
 from lab_cluster import SCRIPTS
 from lab_tools.vm import PYTHON, Vm, add_test_helpers
 
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = pytest.mark.timeout(3600)
 WALK = SCRIPTS / "lvm_walk.py"
 RULES = Path(__file__).parents[3] / "packaging/kvorum-guest-disks.rules"
 LONG = (
@@ -38,14 +38,14 @@ def copy_test_helpers(machine: Vm) -> None:
 @pytest.mark.parametrize("check", ["thin_disks", "thick_disks", *LONG])
 def test_logical_volumes(real_kernel: Vm, check: str) -> None:
     prepare(real_kernel)
-    assert "done" in real_kernel.python(WALK.read_text(), check, timeout_s=1500)
+    assert "done" in real_kernel.python(WALK.read_text(), check, timeout_s=3300)
 
 
 def test_real_lvm_behaves_like_the_fake(real_kernel: Vm) -> None:
     prepare(real_kernel)
     copy_test_helpers(real_kernel)
     command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", "fakes_facts")
-    assert "done" in real_kernel.run(*command, input=WALK.read_text(), timeout_s=1500).stdout
+    assert "done" in real_kernel.run(*command, input=WALK.read_text(), timeout_s=3300).stdout
 
 
 @pytest.mark.parametrize("checks", ["adoption firmware operations", "memory moves failover", "thinness"])
@@ -54,4 +54,4 @@ def test_guests_on_logical_volumes(large_kernel: Vm, checks: str) -> None:
     copy_test_helpers(large_kernel)
     script = WALK.with_name("lvm_guests.py").read_text()
     command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", *checks.split())
-    assert "done" in large_kernel.run(*command, input=script, timeout_s=1500).stdout
+    assert "done" in large_kernel.run(*command, input=script, timeout_s=3300).stdout

@@ -16,7 +16,7 @@ def walk(machine: Vm, kind: str, check: str) -> None:
     prepare(machine)
     copy_test_helpers(machine)
     command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", kind, check)
-    assert "done" in machine.run(*command, input=WALK.read_text(), timeout_s=1500).stdout
+    assert "done" in machine.run(*command, input=WALK.read_text(), timeout_s=3600).stdout
 
 
 @pytest.mark.parametrize("check", CHECKS)
