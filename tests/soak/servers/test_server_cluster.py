@@ -8,10 +8,8 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from lab_servers import Server, add_thin_pools, form_cluster
+from lab_servers import Server, add_thin_pools
 from lab_servers_sync import assert_nothing_is_missing, cut_the_source, start_in_sync, writes_in_sync
-
-from kvorum.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(10800)
 
@@ -49,10 +47,8 @@ def fail_over(first: Server, second: Server) -> None:
     assert [machine["resets"] for machine in first.lab.status()["machines"]] == [0, 0, 0]
 
 
-def test_a_replicated_guest_migrates_under_kvm_and_survives_its_nodes_power_cut(make_lab):
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_replicated_guest_migrates_under_kvm_and_survives_its_nodes_power_cut(servers):
+    first, second, _ = servers
     fail_over(first, second)
 
 
@@ -103,10 +99,8 @@ def fail_over_on_lvm(first: Server, second: Server) -> None:
     assert [machine["resets"] for machine in first.lab.status()["machines"]] == [0, 0, 0]
 
 
-def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(make_lab):
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(servers):
+    first, second, qdevice = servers
     share_a_volume_group(first, second, qdevice)
     fail_over_on_lvm(first, second)
 
@@ -124,11 +118,9 @@ def cut_both(source: Server, target: Server) -> None:
     assert_nothing_is_missing(target, last)
 
 
-def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cut(make_lab):
-    """The QDevice is a server too, because a container would find the servers' slow heartbeats late."""
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_guest_in_sync_on_thin_pools_loses_no_acknowledged_write_in_a_power_cut(servers):
+    first, second, _ = servers
+    lab = first.lab
     add_thin_pools(first, second)
     start_in_sync(first, second, "thin")
     cut_the_source(first, second)

@@ -6,7 +6,7 @@ import re
 import shutil
 
 import pytest
-from lab_servers import Server, add_thin_pools, form_cluster
+from lab_servers import Server, add_thin_pools
 from lab_tools.vm import PYTHON
 
 from kvorum.lab.commands import find_deb
@@ -142,10 +142,8 @@ def read_all_from_the_replica(source: Server, target: Server) -> None:
     source.shell("! dmesg | grep -E 'blocked for more than|Out of memory|EXT4-fs error|I/O error'")
 
 
-def test_a_replicated_container_loses_no_fsync_to_memory_pressure_a_crash_or_an_upgrade(make_lab) -> None:
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_replicated_container_loses_no_fsync_to_memory_pressure_a_crash_or_an_upgrade(servers) -> None:
+    first, second, _ = servers
     add_thin_pools(first, second)
     back_up_a_direct_mount(first)
     replicate_a_writer(first, second)

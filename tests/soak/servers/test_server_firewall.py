@@ -9,11 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-from lab_servers import LIMIT_S, Server, form_cluster
+from lab_servers import LIMIT_S, Server
 
 from kvorum.lab import Lab
 from kvorum.lab.guest.ring import address_of
-from kvorum.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(10800)
 
@@ -28,10 +27,9 @@ def knock(lab: Lab, address: str, until: threading.Event) -> tuple[int, int]:
     return tries, answers
 
 
-def test_a_migrating_guest_keeps_a_connection_and_never_answers_on_a_closed_port(make_lab) -> None:
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_migrating_guest_keeps_a_connection_and_never_answers_on_a_closed_port(servers) -> None:
+    first, second, _ = servers
+    lab = first.lab
     for node in (first, second):
         node.add_guest_files()
     guest = first.create_guest(100, "--agent", "1")
@@ -90,10 +88,9 @@ def datagrams_received(server: Server, address: str) -> int:
     return int(values[names.index("NoPorts")])
 
 
-def test_a_container_is_filtered_from_its_first_packet_wherever_it_starts(make_lab) -> None:
-    lab = make_lab(Plan(0, servers=2, fresh=1))
-    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
-    form_cluster(first, second, qdevice)
+def test_a_container_is_filtered_from_its_first_packet_wherever_it_starts(servers) -> None:
+    first, second, _ = servers
+    lab = first.lab
     address, rules = first.address.rpartition(".")[0] + ".201", "/nodes/s1/lxc/300/firewall"
     card = f"name=eth0,bridge=vmbr0,hwaddr=52:54:00:6b:03:00,ip={address}/24"
     settings = ("--rootfs", "local:0.05", "--net0", f"{card},firewall=1")

@@ -69,13 +69,20 @@ class ServerRuntime:
         self._programs = Programs(self._own.agent)
 
     async def create_filesystems(self, root: Path, password_hash: str) -> None:
-        """Write the server's disks. The system disk gets ``root`` and the files of Debian's installer."""
+        """Write the server's disks. The system disk gets ``root`` and the files of Debian's installer.
+
+        ``root`` may instead have a folder with the server's name, with a saved disk, kernel and initramfs.
+        """
         own = self._own
         for folder in (own.root, own.upper, own.work, own.disks):
             folder.mkdir(parents=True, exist_ok=True)
         for disk in (own.system_disk, own.empty_disk):
             with disk.open("wb") as file:
                 file.truncate(setup.DISK_BYTES)
+        if (saved := root / self.machine.name).is_dir():
+            for path in (own.system_disk, own.kernel, own.initrd):
+                await run("cp", str(saved / path.name), str(path), timeout_s=_DISK_S)  # it keeps holes
+            return
         layers = f"lowerdir={root},upperdir={own.upper},workdir={own.work}"
         kernel.mount("overlay", own.root, "overlay", options=layers)
         try:
