@@ -133,6 +133,8 @@ class Work:
 
 def leaks(points: list[Counter[str]], cycles: int, kinds: tuple[str, ...]) -> dict[str, list[int]]:
     """Returns the numbers that have risen with the work, in both of its halves."""
+    # The tracker's empty records (``BY_VMID``) are also counted as instances.
+    points = [each - Counter({"instances Record": each["entries Tracker._records"]}) for each in points]
     halves = growth(points[0], points[1]), growth(points[1], points[2])
     return {
         name: [point[name] for point in points]
