@@ -30,7 +30,7 @@ class SequenceFailed(KvorumError):
 
 
 class Unfinished(KvorumError):
-    """A step after the commit point failed. The journal is kept, and the daemon retries the step."""
+    """A step after the commit point or a required undo failed. The journal stays, and the daemon retries."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,8 @@ class Step(Generic[C]):
     name: str
     do: Callable[[C], Awaitable[None]]
     undo: Callable[[C], Awaitable[None]] | None = None
+    undo_required: bool = False
+    """Whether the earlier steps can be undone only after this one. Other failed undos are just reported."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +182,7 @@ async def carry_out(
 
     If a step fails before the commit point, the steps that have begun are undone, and ``SequenceFailed`` is
     raised. A cancellation before the commit point also undoes them. If a step fails after the commit point,
-    ``Unfinished`` is raised, and the journal is kept so that the caller can resume the plan.
+    or a required undo fails, ``Unfinished`` is raised, and the journal is kept so that the plan can resume.
     """
     state = state or State()
     cancelled: asyncio.CancelledError | None = None
@@ -210,7 +212,10 @@ async def carry_out(
                     state = replace(state, finished=(*state.finished, name))
                 journal.save(plan.kind, state, notes)
             case Undo(name):
-                undo_error = await _undo(plan.step(name), context, log) or undo_error
+                problem = await _undo(plan.step(name), context, log)
+                if problem and plan.step(name).undo_required:
+                    raise cancelled or Unfinished(f"{state.failure}; {problem}; the node keeps trying")
+                undo_error = problem or undo_error
                 state = replace(state, undone=(*state.undone, name))
                 journal.save(plan.kind, state, notes)
             case Done(failure):

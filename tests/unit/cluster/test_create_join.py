@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from built import Nobody
@@ -298,6 +298,7 @@ async def test_a_change_is_undone_although_a_boot_has_started_the_units(
         with monkeypatch.context() as patch, pytest.raises(OSError, match="no bus"):
             patch.setattr(host, "stop_corosync", AsyncMock(side_effect=OSError("no bus")))
             await recover(cluster, log.append)
+        assert host.store_runs
     await node_files_at_start(store, cluster.paths)
     assert bool(node_fingerprint(store, "n1")) == (kind == "create"), "a certificate prevents the withdrawal"
     with pytest.raises(SequenceFailed, match="interrupted"):
@@ -320,6 +321,25 @@ async def test_the_files_come_back_although_systemd_refuses_everything(
         await (create(cluster, TEXT, log) if kind == "create" else join(cluster, FakePeer(), log))
     assert not host.configuration.exists() and not host.authkey.exists()
     assert host.database.read_text() == "old"
+
+
+@pytest.mark.parametrize("failing", ["stop_store", "bring_database_back"])
+async def test_a_failed_join_keeps_its_journal_until_the_old_database_is_back(
+    node: tuple[Cluster, FakeHost, MemoryStore], monkeypatch: pytest.MonkeyPatch, failing: str
+) -> None:
+    cluster, host, store = node
+
+    def log(line: str) -> None:
+        if line == "start pve-cluster service":
+            monkeypatch.setattr(host, "fail", "restart_store")
+            monkeypatch.setattr(host, failing, Mock(side_effect=OSError("it hangs")))
+
+    with pytest.raises(Unfinished, match=r"restart_store failed; .*it hangs.* keeps trying"):
+        await join(cluster, FakePeer(), log)
+    monkeypatch.undo()
+    with pytest.raises(SequenceFailed, match="restart_store failed"):
+        await recover(cluster, lambda _line: None)
+    assert alone_as_before(host, store)
 
 
 NOTES = {"host": "10.0.0.9", "fingerprint": ":".join(["AB"] * 32), "secret": "00" * 16}

@@ -294,7 +294,7 @@ JOIN: Plan[Joining] = Plan(
             lambda steps: steps.cluster.host.stop_store(),
             lambda steps: steps.cluster.host.restart_store(),
         ),
-        Step("backup old database", Joining.set_aside, Joining.bring_back),
+        Step("backup old database", Joining.set_aside, Joining.bring_back, undo_required=True),
         Step(_WRITE_JOINED, Joining.write_files, Joining.remove_files),
         Step(
             "start corosync",
@@ -305,6 +305,7 @@ JOIN: Plan[Joining] = Plan(
             "start pve-cluster service",
             lambda steps: steps.cluster.host.restart_store(),
             lambda steps: steps.cluster.host.stop_store(),
+            undo_required=True,
         ),
         Step("wait for quorum", lambda steps: wait_quorate(steps.cluster.store, QUORUM_WAIT_S, cluster=True)),
         Step("(re)generate node files", Joining.node_files),
@@ -365,10 +366,10 @@ async def _resume(
     state = interrupted(plan, state, f"the {plan.kind} was interrupted, because pvedaemon ended")
     log(f"found an unfinished {plan.kind}; {'undoing it' if state.failure else 'continuing it'}")
     # A boot has started the units again. If one can't be stopped, the journal stays for the next attempt.
-    if _STOP_STORE in state.to_undo:
-        await cluster.host.stop_store()
     if {_WRITE_CREATED, _WRITE_JOINED} & {*state.to_undo}:
         await cluster.host.stop_corosync()
+    if _STOP_STORE in state.to_undo:
+        await cluster.host.stop_store()
     await carry_out(plan, steps, cluster.journal, notes, log, state)
 
 
