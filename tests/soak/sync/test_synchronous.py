@@ -30,7 +30,7 @@ from skips import needs_qemu
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.guests.gate import Origin
-from kvorum.qemu import block_nodes
+from kvorum.qemu import block_nodes, nbd_server
 from kvorum.qemu import sync_nodes as nodes
 from kvorum.qemu.dirty_bitmaps import adding
 from kvorum.qemu.guest import RunningGuest
@@ -265,6 +265,21 @@ async def test_a_release_ends_hanging_writes_and_leaves_a_paused_guest_paused(pa
     kill(server)
     await pair.graph.release()
     assert await pair.guest.refresh() == "paused"
+
+
+async def test_a_release_works_while_the_watch_of_an_arrived_guest_begins(pair: Pair) -> None:
+    await pair.start()
+    monitor = pair.guest.monitor
+    for head_start in range(6):
+        await pair.join()
+        await nbd_server.end_exports(monitor, [nodes.Part.LINK + key for key in KEYS])
+        if head_start % 2:
+            await monitor.execute("nbd-server-stop")
+        async with cancelled_on_exit(asyncio.create_task(pair.graph.watch())):
+            for _ in range(head_start):
+                await monitor.execute("query-status")
+            await pair.graph.release(orderly=True)
+        await pair.assert_alone()
 
 
 async def test_a_new_server_does_not_know_the_old_session(

@@ -203,13 +203,17 @@ class Graph:
                 await self._execute("blockdev-add", node)
         return disks
 
-    async def _export_links(self, keys: Iterable[str]) -> None:
+    async def _export_links(self, keys: Iterable[str], *, only_if_joined: bool = False) -> None:
         """Let the probes reach the connections, unless they can."""
         exported = {each["id"] for each in await self._execute("query-block-exports")}
-        if links := sorted({Part.LINK + key for key in keys} - exported):
-            await nbd_server.ensure(self._guest, self._starter.files)
-        for link in links:
-            await self._execute("block-export-add", {"type": "nbd", "id": link, "node-name": link})
+        if not (links := sorted({Part.LINK + key for key in keys} - exported)):
+            return
+        await nbd_server.ensure(self._guest, self._starter.files)
+        async with self._guest.rewiring:
+            if only_if_joined and nodes.JOINED not in await self._nodes():
+                return  # a release has begun, which can't delete an exported link
+            for link in links:
+                await self._execute("block-export-add", {"type": "nbd", "id": link, "node-name": link})
 
     async def join_before_arrival(self, endpoint: Endpoint) -> None:
         """Put the quorums into a QEMU that waits for a migrating guest. Raises ``GuestError``.
@@ -274,7 +278,8 @@ class Graph:
         Raises ``QmpLost`` when QEMU ends.
         """
         if (state := await self.state()).phase is Phase.JOINED:
-            await self._export_links(state.disks)  # QEMU's only server was busy with the guest's migration
+            # QEMU's only server may have been busy with the guest's migration.
+            await self._export_links(state.disks, only_if_joined=True)
         return await self._watch(state.session, state.disks)
 
     async def _watch(self, session: str, keys: Collection[str]) -> str:
