@@ -223,7 +223,7 @@ async def memory(cluster: ThreeNodes, count: int) -> None:
         await bring_into_sync(cluster, vmid)
     source, pids = await write() - before, []
     for vmid in vmids:
-        server = ReplicaServer.attach(cluster["n2"].paths.run / f"replication/sessions/{vmid}-0")
+        server = ReplicaServer.attach(cluster["n2"].paths.sync_sessions / f"{vmid}-0")
         assert server is not None
         pids.append(server.process.pid)
         await server.detach()

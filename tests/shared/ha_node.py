@@ -7,11 +7,14 @@ import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from pathlib import Path
 
+import pytest
 from memory_store import MemoryStore
+from stream_server import unix_server
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.ha.daemons import watchdog_devices
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
@@ -164,3 +167,13 @@ class World:
 
     async def configure(self, text: str) -> None:
         await self.store.transact([Write("ha/resources.cfg", text.encode())])
+
+
+@pytest.fixture
+async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[World]:
+    monkeypatch.setattr(watchdog_devices, "SYS", tmp_path)  # so that the test machine's softdog is never used
+    world = World(tmp_path)
+    await world.store.transact([Write("nodes/n1/qemu-server/100.conf", b"memory: 64\n")])
+    async with unix_server(world.device.serve, world.device.path):
+        yield world
+        await until(lambda: world.device.open == 0)

@@ -126,7 +126,7 @@ class World:
         return replica
 
     def signal_server(self, number: int, node: str = "n2") -> None:
-        server = ReplicaServer.attach(self.cluster[node].paths.run / "replication/sessions" / JOB)
+        server = ReplicaServer.attach(self.cluster[node].paths.sync_sessions / JOB)
         assert server is not None
         server.process.signal(number)
         server.process.detach()

@@ -166,14 +166,14 @@ def make_lab(
     Prints the machines' journals after a failure, because they are deleted with the lab.
     """
     folder = tmp_path_factory.mktemp("lab")  # with the test's name, the sockets' paths would be too long
-    with _lab_factory(folder, lambda: request.node.stash.get(_FAILED, False)) as make:
+    with lab_factory(folder, lambda: request.node.stash.get(_FAILED, False)) as make:
         yield make
 
 
 @pytest.fixture(scope="module")
 def make_module_lab(lab_host: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Lab]]:
     """Like ``make_lab``, for all tests of a module. ``roots`` replaces the checkout's root file systems."""
-    with _lab_factory(tmp_path_factory.mktemp("lab")) as make:
+    with lab_factory(tmp_path_factory.mktemp("lab")) as make:
         yield make
 
 
@@ -229,7 +229,7 @@ def kernel_image(*, zfs: bool) -> VmImage:
 
 
 @contextmanager
-def _lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) -> Iterator[Callable[..., Lab]]:
+def lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) -> Iterator[Callable[..., Lab]]:
     lab = Lab(directory)
     names: list[str] = []
 
@@ -242,6 +242,9 @@ def _lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) ->
         yield make
         if failed():
             _print_journals(lab, names)
+    except Exception:
+        _print_journals(lab, names)
+        raise
     finally:
         lab.down()
 

@@ -179,7 +179,11 @@ def form_cluster(first: Server, second: Server, qdevice: Server) -> None:
     second.run("pvecm", "add", first.address, "--fingerprint", fingerprint, input=password)
     key = qdevice.run("ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
     first.run("pvecm", "qdevice", "setup", qdevice.address, "--hostkey", key, input=password)
-    for node in (first, second):
+    wait_for_three_votes(first, second)
+
+
+def wait_for_three_votes(*nodes: Server) -> None:
+    for node in nodes:
         node.until("pvecm status | grep -q 'Total votes: *3'")
 
 

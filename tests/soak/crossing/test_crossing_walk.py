@@ -99,7 +99,7 @@ class OneProcess(Site):
         await self._cluster[node].restart_daemon()
 
     async def kill_replica_server(self, node: str, job: str) -> None:
-        if server := ReplicaServer.attach(self._cluster[node].paths.run / "replication/sessions" / job):
+        if server := ReplicaServer.attach(self._cluster[node].paths.sync_sessions / job):
             server.process.signal(signal.SIGKILL)
             await server.detach()
 

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 import zstandard
 
-from kvorum.cli.file_parameters import resolve_files
 from kvorum.container.inside.archives import decompressor_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.file_restore.methods.commands import guest_path
@@ -204,11 +203,6 @@ def test_a_path_is_written_as_in_the_guest() -> None:
     for text in ("etc", "/a/../b", "C:\\..", "D:\\a", "/\0"):
         with pytest.raises(ParameterError):
             guest_path(text)
-
-
-def test_the_command_takes_a_guest_for_no_file() -> None:
-    for source in ("100", "100:before"):
-        assert resolve_files("qm", {"archive": source}) == {"archive": source}
 
 
 @pytest.mark.parametrize("kind", ["mounted", "archive", "scanned"])

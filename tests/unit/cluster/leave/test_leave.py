@@ -268,6 +268,19 @@ async def test_a_leave_broken_off_after_the_list_is_finished_at_the_next_start(
     assert is_standalone(host) and cluster.journal.load() is None
 
 
+async def test_a_resumed_leave_stops_the_store_again_although_corosyncs_file_was_deleted_by_hand(
+    node: tuple[Cluster, FakeHost, MemoryStore],
+) -> None:
+    cluster, host, _ = node
+    host.die = "set_aside"
+    with pytest.raises(DaemonDied):
+        await leave(cluster, "root@pam", lambda _: None, removed=False, last=False)
+    host.remove_configuration()
+    host.die, host.store_runs, log = "", True, list[str]()
+    await recover_leave(cluster, log.append)
+    assert "stop pve-cluster service" in log and is_standalone(host)
+
+
 @pytest.mark.parametrize("die", ["restart_store", "restart_proxy"])
 async def test_a_resumed_leave_keeps_the_new_database(
     node: tuple[Cluster, FakeHost, MemoryStore], die: str
