@@ -59,8 +59,9 @@ def prepare(client: Client, action: str, options: Mapping[str, str]) -> list[Cal
     if action == "go-back" and node and is_seen:
         status: Any = client.call("GET", f"/nodes/{node}/{timeline['type']}/{vmid}/status/current", {})
         runs = status["status"] != "stopped"
-    if action == "clone" and "newid" not in options:
-        options = {**options, "newid": str(client.call("GET", "/cluster/nextid", {}))}
+    if action == "clone":  # this call refuses an id that is taken
+        wanted = {"vmid": options["newid"]} if "newid" in options else {}
+        options = {**options, "newid": str(client.call("GET", "/cluster/nextid", wanted))}
     text, calls = plan(timeline, action, options, runs=runs)
     print(text, flush=True)
     if action != "clone" and options.get("yes") != "1":
@@ -95,7 +96,7 @@ def _obstacle(entry: Json, action: str) -> str:
             "it is of an earlier guest with this id; use --clone" if entry.get("earlier") else "it is in sync"
         )
     if "copy" not in entry:
-        return "the backup is protected; remove its protection first"
+        return "the backup is protected; unpin it first, on the page's Timeline tab"
     return "the guest uses these disks" if entry["copy"].get("primary") else "its replication job needs it"
 
 
@@ -117,22 +118,30 @@ class _Planner:
         start = self._options.get("start", str(int(runs or "source-is-off" in self._options)))
         # Kvorum 0.4 lacks some of these parameters, so only those that are set are sent.
         power = {name: "1" for name, is_set in (("shutdown", runs), ("start", start == "1")) if is_set}
+        count = sum("snapshot" in each for each in self._timeline["entries"])
         if "snapshot" in entry:
             loss = "All later changes of its disks and settings are lost."
             call = Call("POST", f"{self._guest}/snapshot/{entry['snapshot']}/rollback", {"start": start})
         elif entry.get("in_place"):
-            loss = "Its present disks are first saved as a restore point, which expires like the others."
+            loss = "Its present disks are first saved as a restore point, which the job keeps for a day."
             path = f"/kvorum/nodes/{home}/replication/{entry['copy']['job']}/rollback"
             call = Call("POST", path, {"point": self._copy["copy"], **power})
         elif "copy" in entry:
             loss = f"It will be on {self._node}. Its present disks stay on {home}."
-            loss += f" The copy lacks: {lacks}." if (lacks := entry["copy"].get("lacks")) else ""
+            lacks = entry["copy"].get("lacks", "").split()
+            if disks := ", ".join(key for key in lacks if key != "snapshots"):
+                loss += f" The copy lacks: {disks}."
+            if count and entry["copy"]["kind"] not in ("replica", "disks"):
+                loss += f" It loses its snapshots ({count})."
+            elif "snapshots" in lacks:
+                loss += " It loses the snapshots that the copy lacks."
             given = {**self._copy, **power, "start": start, **self._given("source-is-off")}
             call = Call("POST", f"{self._copies}/recover", given)
         else:
-            count = sum("snapshot" in each for each in self._timeline["entries"])
             loss = "All later changes of its disks and settings are lost"
             loss += f", and so are its snapshots ({count})." if count else "."
+            if "storage" not in self._options:
+                loss += " Its disks go to the storages that they had then, unless you add --storage."
             if keys := ", ".join(entry.get("detaches", ())):
                 loss += f" Backups leave out {keys}: that data stays, but you must attach it again."
             call = self._restore(

@@ -221,6 +221,9 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
         findings, test = [Statement(Code.BACKUP_NEEDLESS, Level.NOTE)], None
     else:
         state, test = _backup_state(facts, backups, doubt, now), _test([entry for _, entry in backups])
+        is_silent = stock.place(facts.record.storage, facts.record.node) in stock.silent
+        if is_silent and test is not None and test.code is Code.TEST_NONE:
+            test = None  # a test's result is stored beside its backup
         if test is not None and test.level is Level.BROKEN and state.level is not Level.BROKEN:
             failed = [each for each in backups if each[1].has_failed]
             state = _about(Code.BACKUP_TEST_FAILED, Level.BROKEN, facts, failed)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 import guests_world
 import pytest
 from guests_world import World
+from msgspec.structs import replace
 from replication_world import KEYS, MIB, UUID, Replication
 from skips import require_qemu
 
@@ -16,6 +17,7 @@ from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
 from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.copies.clone import clone
+from kvorum.replication.copies.numbering import Numbering
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer import rollback as rollbacks
 from kvorum.replication.transfer.replica import Point, Replica, completed, find_point, space
@@ -37,6 +39,14 @@ def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> N
     assert replica.points[0].disks == {"scsi0": "local:a"}
     assert find_point(replica, "") is replica.newest and find_point(replica, "77") is None
     assert [int(kept_point.id, 16) for kept_point in completed(replica, point(5), keep=1).points] == [5]
+
+
+def test_the_point_that_undoes_a_rollback_stays_for_a_day() -> None:
+    replica = Replica(job="100-0", vmid=100, guest="a")
+    replica = completed(replica, replace(point(0), config="lock: rollback\nmemory: 64\n"), keep=1)
+    for at, expected in ((1, [0, 1]), (86_399, [0, 86_399]), (86_400, [86_400])):
+        replica = completed(replica, point(at), keep=1)
+        assert [each.at for each in replica.points] == expected
 
 
 def test_a_clone_reaches_nothing_outside() -> None:
@@ -117,6 +127,44 @@ async def test_a_guest_is_rolled_back_and_nothing_else_is_lost(replication: Repl
     await replication.write(8, at_mib=3)
     await replication.run()
     assert replication.holds() == [[1, 1, 7, 8] + [0] * 12] * 2
+
+
+async def test_a_rollback_can_be_undone_after_later_runs_of_a_job_with_one_point(
+    replication: Replication,
+) -> None:
+    await replication.world.shared.write("replication.cfg", JOB.replace("3", "1"))
+    manager, job = replication.source.manager, jobs(replication.source.store)["100-0"]
+    await manager.start(100)
+    chosen = (await replication.sender.run(job, replication.log, extra=True)).id
+    await replication.write(7, at_mib=2)
+    with replication.sender.keeping(job, chosen):
+        await manager.stop(100)
+        await replication.sender.run(job, replication.log, extra=True)  # as after each stop
+        await go_back(replication, chosen)
+    await replication.run()
+    saved, _ = replication.replica().points
+    await go_back(replication, saved.id)
+    assert [byte(replication, key, 2) for key in KEYS] == [7, 7]
+
+
+async def test_a_rollback_waits_for_the_run_that_its_shutdown_has_caused(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await replication.run()
+    first, manager, begin = replication.replica().points[0].id, replication.source.manager, Numbering.begin
+    rolling_back = []
+
+    async def overtaken(numbering: Numbering, vmid: int) -> object:
+        if not rolling_back:
+            rolling_back.append(asyncio.create_task(go_back(replication, first)))
+            while not manager.registry.lock(100):
+                await asyncio.sleep(0)
+        return await begin(numbering, vmid)
+
+    monkeypatch.setattr(Numbering, "begin", overtaken)
+    await replication.run()
+    await rolling_back[0]
+    assert manager.registry.lock(100) == ""
 
 
 async def test_a_connection_that_is_no_longer_needed_breaks_no_rollback(

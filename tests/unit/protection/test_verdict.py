@@ -77,6 +77,12 @@ def older(days: int, **fields: Any) -> Entry:
     return Entry(100, BACKUP.owner, LAST - days * DAY, **fields)
 
 
+def test_no_restore_test_is_missed_while_the_place_of_its_result_is_offline() -> None:
+    record = BackupState(NOW - 30 * DAY, LAST, 0, LAST + 60, "local", "n1")
+    assert verdict(stock({"n2/local": [BACKUP]}), record=record).test.code is Code.TEST_NONE
+    assert verdict(stock({"n2/local": [BACKUP]}, offline="n1"), record=record).test is None
+
+
 def test_a_guest_with_all_three_is_fine() -> None:
     found = verdict()
     codes = [each.code for each in (*found.backup, found.test, *found.replica, *found.ha) if each]

@@ -84,6 +84,26 @@ def test_a_wrong_or_unconfirmed_action_gets_one_sentence(options: dict[str, str]
         command.prepare(client, command.action_of(options), {"vmid": "100", **options})
 
 
+@pytest.mark.parametrize(
+    ("id", "kind", "words"),
+    [
+        ("x", "last-state", "lacks: scsi1. It loses its snapshots (1)."),
+        ("x", "replica", "lacks: scsi1. It loses the snapshots that the copy lacks."),
+        (BACKUP, "replica", "go to the storages that they had then"),
+    ],
+)
+def test_going_back_says_what_else_changes(id: str, kind: str, words: str) -> None:
+    copy = {"copy": "x", "kind": kind, "node": "n2", "lacks": "scsi1 snapshots"}
+    listed = timeline([copy], [backup("n1")])
+    assert words in command.plan(listed, "go-back", {"vmid": "100", "go-back": id}).text
+
+
+def test_a_clone_has_its_id_checked_first() -> None:
+    client = mock.Mock(**{"call.side_effect": [timeline([NEWEST]), "200"]})
+    command.prepare(client, "clone", {"vmid": "100", "clone": "a", "newid": "200"})
+    client.call.assert_called_with("GET", "/cluster/nextid", {"vmid": "200"})
+
+
 def test_going_back_to_a_backup_names_the_disks_that_it_detaches() -> None:
     config = parse_config(100, f"{DISK}scsi1: local:100/vm-100-disk-1.raw,backup=0\nide2: none,media=cdrom\n")
     entries = model.of_backups([backup("n1")], "n1", config.type, model.detached_by_restore(config))

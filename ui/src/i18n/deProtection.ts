@@ -186,7 +186,7 @@ export const deProtection: ProtectionText = {
     rollback: "Zurücksetzen",
     rollbackTitle: (name) => `${name} zurücksetzen?`,
     rollbackText: (time) =>
-      `Die Disks bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
+      `Die Disks bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher für einen Tag als Wiederherstellungspunkt gespeichert.`,
   },
   copies: {
     origins: {

@@ -178,7 +178,7 @@ export const enProtection = {
     rollback: "Go back",
     rollbackTitle: (name: string) => `Roll ${name} back?`,
     rollbackText: (time: string) =>
-      `The disks return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point.`,
+      `The disks return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point, for a day.`,
   },
   copies: {
     origins: {

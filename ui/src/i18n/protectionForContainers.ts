@@ -35,7 +35,7 @@ export const enProtectionForContainers: Rewording<ProtectionText> = {
     runs: "The container is shut down first, and started afterwards.",
     stays: (node) => `Keep the container on ${node}, and only roll its volumes back`,
     rollbackText: (time) =>
-      `The volumes return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point.`,
+      `The volumes return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point, for a day.`,
   },
   copies: {
     origins: { primary: "Primary: the container's volumes" },
@@ -76,7 +76,7 @@ export const deProtectionForContainers: Rewording<ProtectionText> = {
     runs: "Der Container wird vorher heruntergefahren und danach wieder gestartet.",
     stays: (node) => `Container auf ${node} lassen und nur die Volumes zurücksetzen`,
     rollbackText: (time) =>
-      `Die Volumes bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.`,
+      `Die Volumes bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher für einen Tag als Wiederherstellungspunkt gespeichert.`,
   },
   copies: {
     origins: { primary: "Primärkopie: die Volumes des Containers" },

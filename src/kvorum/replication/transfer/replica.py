@@ -24,6 +24,8 @@ from kvorum.replication.copies.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"
+UNDO_S = 24 * 3600
+"""How long the restore point that undoes a rollback stays, however few points its job keeps."""
 Labels: TypeAlias = Mapping[str, str]
 """The guest's snapshots that one volume has: the label of each (see ``carried``), by name."""
 
@@ -80,6 +82,11 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         """Returns the id of the point's content, or of what a later ``session`` has made of it."""
         session = session or self.session
         return msgspec.structs.replace(self.state, session=session) if self.state and session else self.state
+
+    @property
+    def undoes_rollback(self) -> bool:
+        """Whether a rollback has saved the guest's disks in this point."""
+        return not self.extra and "lock: rollback" in self.config.splitlines()
 
     @property
     def bitmap_id(self) -> str:
@@ -235,14 +242,18 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
     An extra point displaces only extra points. So a stop never displaces the point that the user wants to
-    roll back to, nor the one that undoes a rollback.
+    roll back to.
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
-    retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
+    retained = tuple(
+        each
+        for each in points
+        if each in newest or each.id in held or (each.undoes_rollback and abs(point.at - each.at) < UNDO_S)
+    )
     session = "" if point.session else replica.session
     return msgspec.structs.replace(
         replica,

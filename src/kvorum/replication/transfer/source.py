@@ -124,6 +124,9 @@ class Sender:
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
         self._numbering = Numbering(manager.store)
         self._kept: dict[str, str] = {}
+        self._admitted: list[int] = []
+        """The guest of each run that the lock of a rollback no longer stops."""
+        self._run_ended = reconciler.Signal()
         self._suspected: dict[str, Mapping[str, BlockSet]] = {}
         self.places = Places()
         self.progress = defaultdict[str, Progress](Progress)
@@ -191,13 +194,18 @@ class Sender:
         last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
         if last_epoch != epoch:  # the guest may have been on another node since
             base = await self._base(job) or await self._origin(job)
-        if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
+        if keep_point:  # a run from before the lock, as after the rollback's shutdown, may be about to read
+            await reconciler.until(lambda: job.vmid not in self._admitted, on=[self._run_ended.watch])
+        elif self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
                 f"{self._manager.label(job.vmid)} is locked (rollback), so its disks may be only partly "
                 "restored; the job runs again when the rollback is complete"
             )
-        timeline = await self._numbering.begin(job.vmid)
         with contextlib.ExitStack() as stack:
+            self._admitted.append(job.vmid)
+            stack.callback(self._run_ended.notify)
+            stack.callback(self._admitted.remove, job.vmid)
+            timeline = await self._numbering.begin(job.vmid)
             if not keep_point:  # a rollback gives its own advice
                 stack.enter_context(_advising_recovery(job.vmid, self._manager.type_of(job.vmid)))
             async with self._points.take(
@@ -215,7 +223,8 @@ class Sender:
                 else:
                     total = await self._transfer_in_sync(job, point, begin, base, log, in_sync)
                 text = point.config.document.render()
-                keep = {"extra": True} if extra else {"beside": keep_point or self._kept.get(job.id, "")}
+                keep: dict[str, object] = {"extra": True} if extra else {}
+                keep["beside"] = keep_point or self._kept.get(job.id, "")
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
@@ -250,7 +259,8 @@ class Sender:
         if not disks:
             raise ReplicationError(
                 f"{config.label} has no disk to replicate: all disks are on shared storages, have "
-                f"replicate=0, or belong to another {config.type.other}"
+                f"replicate=0, or belong to another {config.type.other}; if that is intended, run "
+                f"'pvesr delete {job.id}'"
             )
         for ref in volume_references(config):
             if ref.is_foreign and not ref.section and ref.key in _wanted(config, self._storages):
