@@ -198,6 +198,20 @@ async def test_one_of_several_last_states_is_deleted(three_nodes: ThreeNodes) ->
     assert await cloned(three_nodes, (await three_nodes.call("GET", COPIES))[0], 901) == 12
 
 
+async def test_a_recovery_by_a_jobs_id_takes_the_replica_on_its_present_target(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.write(100, 9)
+    await three_nodes.store.write("replication.cfg", "local: 100-0\n\ttarget n3\n")
+    await three_nodes.run_replication(100)
+    await power(three_nodes, "stop")
+    with pytest.raises(ParameterError, match="choose one with --node"):
+        await delete(three_nodes, {"copy": "100-0"})
+    await three_nodes.run("POST", f"{COPIES}/recover", {"copy": "100-0"})
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n3", 9)
+
+
 async def test_disks_on_several_nodes_need_the_node_and_the_right_to_destroy(three_nodes: ThreeNodes) -> None:
     await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
     await power(three_nodes, "start")

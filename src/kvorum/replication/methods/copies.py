@@ -232,6 +232,9 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         if p.copy_id in (copy.id, copy.job if copy.kind == "replica" else None)
         and rights.may_use(ctx, p.vmid, copy, privilege)
     })  # fmt: skip
+    targets = [job.target for job in survey.jobs if job.id == p.copy_id and job.target in nodes]
+    if targets and isinstance(p, RecoverParameters):
+        return targets[0]  # a former target may have an older replica with the same id
     if len(nodes) > 1:
         raise ParameterError(
             {"node": f"the nodes {' and '.join(nodes)} have a copy '{p.copy_id}'; choose one with --node"}
