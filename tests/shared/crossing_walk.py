@@ -254,10 +254,13 @@ class Walk:
 
     async def _until_in_sync(self) -> None:
         """Wait until an enabled synchronous job has caught up by itself. All nodes must be up."""
+        reboot = f"qm reboot {SYNCHRONOUS.vmid}"
 
         async def behind() -> list[str]:
             jobs = (job for job in await self._api.jobs() if job.get("mode") == "sync")
-            enabled = (job for job in jobs if not job.get("disable") and "remove_job" not in job)
+            enabled = [job for job in jobs if not job.get("disable") and "remove_job" not in job]
+            if any(reboot in job.get("error", "") for job in enabled):  # it has started without its job
+                await self._remedies.type(reboot, await self._api.owner(SYNCHRONOUS.vmid))
             return [f"job {job} is not in sync" for job in enabled if job["replica_state"] != "complete"]
 
         if SYNCHRONOUS in self._site.guests:
@@ -705,7 +708,8 @@ class Walk:
         set_aside, jobs = {(n, r["vmid"]) for n, r in leftovers if r["kind"] == "replica"}, await api.jobs()
         for guest in self._site.guests:
             for row in reversed(await self._administrator.copies(guest) if set_aside else []):
-                has_no_job = row.get("job") not in (None, *(job["id"] for job in jobs))
+                here = (job["id"] for job in jobs if job["target"] == row["node"])
+                has_no_job = row.get("job") not in (None, *here)
                 if has_no_job and (row["node"], guest.vmid) in set_aside:
                     await self._remedies.type(
                         f"pvesr delete-copy {guest.vmid} {row['copy']} --node {row['node']}"
