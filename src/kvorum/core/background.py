@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Coroutine
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 def start_task(
@@ -19,6 +22,16 @@ def start_task(
     keep_in.add(task)
     task.add_done_callback(keep_in.discard)
     return task
+
+
+async def to_its_end(work: Awaitable[T]) -> T:
+    """Like ``asyncio.shield``, but a cancelled caller first waits for the work, and drops its result."""
+    future = asyncio.ensure_future(work)
+    try:
+        return await asyncio.shield(future)
+    except asyncio.CancelledError:
+        await asyncio.gather(future, return_exceptions=True)
+        raise
 
 
 @contextlib.asynccontextmanager

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
+from kvorum.core.background import to_its_end
+
 P = ParamSpec("P")
 T = TypeVar("T")
 TEMP_SUFFIX = ".new"
@@ -28,13 +30,8 @@ async def in_thread(function: Callable[P, T], /, *arguments: P.args, **keywords:
 
     Use this only for local disks, because a network share can hang.
     """
-    future = asyncio.ensure_future(asyncio.to_thread(function, *arguments, **keywords))
-    try:
-        return await asyncio.shield(future)
-    except asyncio.CancelledError:
-        # A thread can't be cancelled. It could recreate a file that the caller's clean-up has just removed.
-        await asyncio.gather(future, return_exceptions=True)
-        raise
+    # A thread can't be cancelled. It could recreate a file that the caller's clean-up has just removed.
+    return await to_its_end(asyncio.to_thread(function, *arguments, **keywords))
 
 
 def write(path: Path, data: bytes, mode: int = 0o600) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from kvorum.blocks import storage_daemon
 from kvorum.core import clock, durable
+from kvorum.core.background import to_its_end
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.qemu import secret
 from kvorum.qemu.host_resources import PlainHostResources
@@ -107,7 +108,7 @@ class Connections:
         except BaseException as error:
             async with self._locks[job]:
                 self._open.pop(job, None)
-                await asyncio.shield(connection.stack.__aexit__(type(error), error, error.__traceback__))
+                await to_its_end(connection.stack.__aexit__(type(error), error, error.__traceback__))
             raise
         connection.close_task = asyncio.create_task(self._close_later(job), name=f"connection of {job}")
 
