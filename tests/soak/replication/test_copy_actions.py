@@ -212,6 +212,20 @@ async def test_a_recovery_by_a_jobs_id_takes_the_replica_on_its_present_target(
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n3", 9)
 
 
+async def test_a_former_targets_replica_is_not_taken_for_that_of_an_offline_target(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.store.write("replication.cfg", "local: 100-0\n\ttarget n3\n")
+    await three_nodes.run_replication(100)
+    await power(three_nodes, "stop")
+    await three_nodes["n3"].kill()
+    with pytest.raises(ParameterError, match=r"'n3', does not answer.*--node n2"):
+        await three_nodes.run("POST", f"{COPIES}/recover", {"copy": "100-0"})
+    await three_nodes.run("POST", f"{COPIES}/recover", {"copy": "100-0", "node": "n2"})
+    assert three_nodes.runs_on(100) == "n2"
+
+
 async def test_disks_on_several_nodes_need_the_node_and_the_right_to_destroy(three_nodes: ThreeNodes) -> None:
     await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
     await power(three_nodes, "start")

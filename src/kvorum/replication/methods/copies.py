@@ -232,9 +232,15 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         if p.copy_id in (copy.id, copy.job if copy.kind == "replica" else None)
         and rights.may_use(ctx, p.vmid, copy, privilege)
     })  # fmt: skip
-    targets = [job.target for job in survey.jobs if job.id == p.copy_id and job.target in nodes]
-    if targets and isinstance(p, RecoverParameters):
-        return targets[0]  # a former target may have an older replica with the same id
+    # A former target may have an older replica with the same id.
+    target = next((job.target for job in survey.jobs if job.id == p.copy_id), "")
+    if target in nodes and isinstance(p, RecoverParameters):
+        return target
+    if nodes and target != survey.owner and target in (*survey.offline, *survey.silent):
+        raise ParameterError({
+            "node": f"the target of job {p.copy_id}, node '{target}', does not answer; for the replica of a "
+            f"former target, add --node {nodes[0]}"
+        })  # fmt: skip
     if len(nodes) > 1:
         raise ParameterError(
             {"node": f"the nodes {' and '.join(nodes)} have a copy '{p.copy_id}'; choose one with --node"}
