@@ -379,6 +379,29 @@ async def test_migrations_back_and_forth_keep_as_many_restore_points_as_the_job(
     assert await disk(cluster) in states[2:]
 
 
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("is_live", [False, True])
+async def test_a_rollback_can_be_undone_after_a_migration_and_further_runs(
+    three_nodes: ThreeNodes, count: int, is_live: bool
+) -> None:
+    cluster, guest = three_nodes, await running(three_nodes)
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": count})
+    await guest.write(2, 0)
+    back = {"point": points(cluster, "n2")[-1].id, "start": is_live}
+    await guest.run("POST", "status/stop")
+    await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", back)
+    assert "WARN" not in await migrate_and_run(guest, "n2")
+    for _ in range(count + 1):
+        await asyncio.sleep(1)  # restore points are compared by their seconds
+        await cluster.run_replication(100)
+    assert await disk(cluster) != guest.present
+    (saved,) = tree.snapshots(cluster.config(100))
+    await guest.run("POST", f"snapshot/{saved}/rollback")
+    assert await disk(cluster) == guest.present
+    assert not cluster.config(100).lock
+
+
 async def test_a_stopped_guests_replica_has_everything_after_a_run_that_expires_a_restore_point(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,6 +12,7 @@ from guests_world import World
 from msgspec.structs import replace
 from replication_world import KEYS, MIB, UUID, Replication
 from skips import require_qemu
+from three_nodes import until
 
 from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
@@ -157,8 +158,7 @@ async def test_a_rollback_waits_for_the_run_that_its_shutdown_has_caused(
     async def overtaken(numbering: Numbering, vmid: int) -> object:
         if not rolling_back:
             rolling_back.append(asyncio.create_task(go_back(replication, first)))
-            while not manager.registry.lock(100):
-                await asyncio.sleep(0)
+            await until(lambda: manager.registry.lock(100))
         return await begin(numbering, vmid)
 
     monkeypatch.setattr(Numbering, "begin", overtaken)

@@ -18,8 +18,7 @@ from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.survey import KeptCopy, Survey
-from kvorum.replication.transfer import rollback
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.transfer.replica import ROLLBACK_LOCK, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -139,7 +138,7 @@ class Deletion:
             isinstance(target, KeptCopy) and target.kind == "disks",
         )
         # A migration may be writing to the disks, and a rollback reads a restore point.
-        if lock == rollback.LOCK or (lock and is_disks):
+        if lock == ROLLBACK_LOCK or (lock and is_disks):
             raise ReplicationError(
                 f"{self._manager.label(vmid)} is locked ({lock}) and may need this copy; try again afterwards"
             )

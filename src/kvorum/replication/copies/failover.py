@@ -19,12 +19,12 @@ from kvorum.replication.copies import legacy
 from kvorum.replication.copies import record as records
 from kvorum.replication.copies.record import Failover
 from kvorum.replication.transfer.contents import Needs, read_identity, uuid_of
-from kvorum.replication.transfer.replica import same_guest
+from kvorum.replication.transfer.replica import ROLLBACK_LOCK, same_guest
 from kvorum.store import File, Operation, Rename, Store, Write
 
 FOLDERS = (records.FOLDER, legacy.JOURNAL)
 """The folders of the store in which failovers appear."""
-LOCK = "rollback"
+LOCK = ROLLBACK_LOCK
 """The lock that a failover sets. The guest stays locked until it uses the replica's disks.
 
 The API publishes the possible locks as a closed list, so a failover shares this one. Its record tells it from

@@ -7,6 +7,7 @@ restore points, and expire like the others.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
@@ -109,14 +110,10 @@ def with_lost_snapshots(config: GuestConfig, replica: Replica, shared: Collectio
 # Migrations
 
 
-def _note(job: str) -> str:
-    return tree.point_note(job, expires=True)
-
-
 def expiring(config: GuestConfig, job: str) -> list[tree.Snapshot]:
     """Returns the snapshots that a migration has made of a job's restore points, the oldest first."""
     snapshots = _oldest_first(tree.restore_points(config))
-    return [each for each in snapshots if each.description.strip() == _note(job)]
+    return [each for each in snapshots if each.description.strip() == tree.point_note(job, expires=True)]
 
 
 def _oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
@@ -143,6 +140,7 @@ def across_migration(
 
     ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. The newest
     ``job.points`` stay. A job with one restore point keeps no history, so the moment of the move replaces it.
+    A point that undoes a recent rollback stays too, as a snapshot that does not expire.
     """
     files = {config.disks[key].file for key in keys}
     here = [
@@ -150,7 +148,9 @@ def across_migration(
         for each in _oldest_first(tree.restore_points(config))
         if each.disks and files >= {disk.file for disk in each.disks.values()}
     ]
-    there = [each for each in replica.points if not each.extra] if replica and job.points > 1 else []
+    points = replica.points if replica else ()
+    undoing = [each for each in points if each.undoes_rollback(time.time())]
+    there = [each for each in points if not each.extra and each not in undoing] if job.points > 1 else []
     times = {each.name: each.taken_at for each in here} | {each.snapshot: int(each.at) for each in there}
     newest = sorted(times, key=times.__getitem__)[-job.points :] if job.points > 1 else []
     own = {each.snapshot for each in there} | {each.name for each in expiring(config, job.id)}
@@ -159,12 +159,13 @@ def across_migration(
         log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.points}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
-    wanted = [each for each in there if each.snapshot in newest]
+    wanted = [each for each in points if each in undoing or (each in there and each.snapshot in newest)]
     usable = [each for each in wanted if replica and _can_arrive(each, replica, config, request)][
         -MAX_SNAPSHOTS:
     ]
     for point in usable:
-        arriving.append(_as_snapshot(point, config, job.id, arriving[-1].name if arriving else ""))
+        note = tree.point_note(job.id, expires=point not in undoing)
+        arriving.append(_as_snapshot(point, config, note, arriving[-1].name if arriving else ""))
         for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
         for key in sorted(point.disks.keys() - config.disks.keys()):
@@ -200,7 +201,7 @@ def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Re
     return bool(keys) and all(map(has, keys))
 
 
-def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tree.Snapshot:
+def _as_snapshot(point: Point, config: GuestConfig, note: str, parent: str) -> tree.Snapshot:
     """Returns a restore point as a snapshot of the guest's present disks. It leaves out all other disks."""
     then = parse_config(config.vmid, point.config)
     disks = {
@@ -213,7 +214,7 @@ def _as_snapshot(point: Point, config: GuestConfig, job: str, parent: str) -> tr
     settings = {key: value for key, value in section.items() if key not in ("snapstate", "parent")}
     settings |= {"parent": parent} if parent else {}
     return tree.Snapshot(
-        config.vmid, point.snapshot, dict(sorted(settings.items())), _note(job), tree.raw_lines(then)
+        config.vmid, point.snapshot, dict(sorted(settings.items())), note, tree.raw_lines(then)
     )
 
 

@@ -24,6 +24,7 @@ from kvorum.replication.copies.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"
+ROLLBACK_LOCK = "rollback"
 UNDO_S = 24 * 3600
 """How long the restore point that undoes a rollback stays, however few points its job keeps."""
 Labels: TypeAlias = Mapping[str, str]
@@ -83,10 +84,10 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         session = session or self.session
         return msgspec.structs.replace(self.state, session=session) if self.state and session else self.state
 
-    @property
-    def undoes_rollback(self) -> bool:
-        """Whether a rollback has saved the guest's disks in this point."""
-        return not self.extra and "lock: rollback" in self.config.splitlines()
+    def undoes_rollback(self, now: float) -> bool:
+        """Returns whether a rollback has saved the guest's disks in this point, within ``UNDO_S``."""
+        is_saved = not self.extra and f"lock: {ROLLBACK_LOCK}" in self.config.splitlines()
+        return is_saved and abs(now - self.at) < UNDO_S
 
     @property
     def bitmap_id(self) -> str:
@@ -250,9 +251,7 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(
-        each
-        for each in points
-        if each in newest or each.id in held or (each.undoes_rollback and abs(point.at - each.at) < UNDO_S)
+        each for each in points if each in newest or each.id in held or each.undoes_rollback(point.at)
     )
     session = "" if point.session else replica.session
     return msgspec.structs.replace(

@@ -38,11 +38,10 @@ from kvorum.replication.copies import failover
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import contents
 from kvorum.replication.transfer.ranges import copy
+from kvorum.replication.transfer.replica import ROLLBACK_LOCK
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages
-
-LOCK = "rollback"
 
 
 class Rollback:
@@ -88,7 +87,7 @@ class Rollback:
 
     def _has_own_lock(self, config: GuestConfig) -> bool:
         """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""
-        if config.lock != LOCK:
+        if config.lock != ROLLBACK_LOCK:
             return False
         return not (tree.unsettled(config) or failover.pending(self._manager.store, config.vmid))
 
@@ -102,9 +101,9 @@ class Rollback:
             async with gate.hold(operation):
                 config = self.check(vmid)
                 stack.enter_context(gate.job(operation))
-                if config.lock != LOCK:
+                if config.lock != ROLLBACK_LOCK:
                     await self._set_unsaved_marker(vmid, unsaved=True)
-                    await self._manager.registry.edit(vmid, {"lock": LOCK}, who=who)
+                    await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, log)
         log.line(result(f"the disks of {config.label} are rolled back to restore point {id}"))
         # Replicate at once, so that a failover would use the restored disks.
@@ -183,7 +182,10 @@ class Rollback:
     def _is_interrupted(self, vmid: int) -> bool:
         registry = self._manager.registry
         with contextlib.suppress(KvorumError):  # the guest has left, or its configuration is invalid
-            if not self._manager.gate.runs(vmid, Kind.ROLLBACK_TO_POINT) and registry.lock(vmid) == LOCK:
+            if (
+                not self._manager.gate.runs(vmid, Kind.ROLLBACK_TO_POINT)
+                and registry.lock(vmid) == ROLLBACK_LOCK
+            ):
                 return self._has_own_lock(registry.config(vmid))
         return False
 

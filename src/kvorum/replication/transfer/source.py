@@ -191,10 +191,9 @@ class Sender:
         # has ended, which does no harm.
         file = self._manager.registry.file(job.vmid)
         ids = await disk_ids.assign(self._manager.store, file, [disk.file for disk in disks.values()])
-        last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
-        if last_epoch != epoch:  # the guest may have been on another node since
-            base = await self._base(job) or await self._origin(job)
         if keep_point:  # a run from before the lock, as after the rollback's shutdown, may be about to read
+            if job.vmid in self._admitted:
+                log.line("waiting until the run in progress has ended")
             await reconciler.until(lambda: job.vmid not in self._admitted, on=[self._run_ended.watch])
         elif self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
@@ -205,6 +204,9 @@ class Sender:
             self._admitted.append(job.vmid)
             stack.callback(self._run_ended.notify)
             stack.callback(self._admitted.remove, job.vmid)
+            last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
+            if last_epoch != epoch:  # the guest may have been on another node since
+                base = await self._base(job) or await self._origin(job)
             timeline = await self._numbering.begin(job.vmid)
             if not keep_point:  # a rollback gives its own advice
                 stack.enter_context(_advising_recovery(job.vmid, self._manager.type_of(job.vmid)))
