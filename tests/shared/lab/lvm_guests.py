@@ -76,7 +76,7 @@ async def content(cluster, storage, **filters):
 
 async def clear(cluster):
     for guest in await cluster.call("GET", "/cluster/resources", {"type": "vm"}):
-        if cluster.runs_on(guest["vmid"]):
+        if cluster[cluster.node_of(guest["vmid"])].service(GuestManager).running(guest["vmid"]):  # or paused
             await cluster.run("POST", f"{cluster.vm(guest['vmid'])}/status/stop")
         await cluster.run("DELETE", cluster.vm(guest["vmid"]))
     for backup in await content(cluster, "local", content="backup"):
