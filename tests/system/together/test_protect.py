@@ -85,6 +85,21 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     assert await steps(nodes, 100) == ["back-up", "test"]
 
 
+@pytest.mark.parametrize("data_mib", [1, 7])
+async def test_a_linked_clone_counts_with_its_data_and_not_with_its_size(
+    three_nodes: ThreeNodes, data_mib: int
+) -> None:
+    nodes = three_nodes
+    await create_filled(nodes, 100, "n1", data_mib)
+    await nodes.run("POST", f"{nodes.vm(100)}/template")
+    await nodes.run("POST", f"{nodes.vm(100)}/clone", {"newid": 101})
+    await nodes.run("PUT", f"{nodes.vm(101)}/resize", {"disk": "scsi0", "size": "1T"})
+    await nodes.run("POST", f"{nodes.vm(101)}/status/start")
+    (space,) = (await nodes.call("GET", PATH, {"vms": 101}))["space"]
+    assert (space["need"] // 12 // MIB, space["fits"]) == (data_mib, 1)
+    assert ("test" in await steps(nodes, 101)) == (data_mib > 4)
+
+
 async def test_a_guest_whose_target_is_off_gets_another_replica_and_its_ha_is_not_called_done(
     three_nodes: ThreeNodes,
 ) -> None:

@@ -17,6 +17,9 @@ from kvorum.protection.setup.model import Backup
 from kvorum.storage import Storages, prune
 from kvorum.storage.model import StorageStatus
 
+MEASURE_S = 10.0
+"""How long a plan waits for the measurement of linked clones."""
+
 
 class StorageSurvey(msgspec.Struct, frozen=True, kw_only=True):
     """A storage's space, and the backups of the guests in question."""
@@ -83,12 +86,19 @@ async def _data_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[st
         and disk.flag("backup", config.type is GuestType.VM or key == "rootfs")
     ]
     used: dict[str, int] = {}
+    linked: set[str] = set()
     for name in {volume.storage for _, volume, _ in disks}:
         if is_visible(ctx, name):
             with contextlib.suppress(KvorumError):
                 only = _only([config.vmid for config in configs])
                 volumes = await ctx.service(Storages).content(name, only, ("images",))
                 used |= {each.volid: each.used for each in volumes if not each.parent}
+                linked |= {each.volid for each in volumes if each.parent}
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(MEASURE_S):
+            for _, volume, size in disks:
+                if str(volume) in linked:  # the storage's list leaves out the data in its base
+                    used[str(volume)] = await ctx.service(Storages).volumes.data_bytes(volume, size)
     sums = {str(config.vmid): 0 for config in configs}
     for vmid, volume, size in disks:
         sums[str(vmid)] += min(size, used.get(str(volume)) or size)
