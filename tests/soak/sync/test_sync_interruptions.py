@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import time
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from large_disks import at_rest
 from sync_world import World, unanswered_store, world_fixture  # noqa: F401
-from three_nodes import DEADLINE_S, until
+from three_nodes import DEADLINE_S, TaskFailed, until
 
 from kvorum.cli.output import ha as ha_output
+from kvorum.core.errors import KvorumError
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
@@ -20,6 +23,9 @@ from kvorum.notifications.delivery import Deliveries
 from kvorum.replication.copies import failover
 from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.transfer.storages import StorageVolumes
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
 from kvorum.vm.synchronous import graph
 
 
@@ -44,6 +50,30 @@ async def test_a_session_outlives_restarts_and_a_damaged_disk_fails_over_to_it(w
     await world.witness.sees_writes("n2")
     record = failover.read(cluster.store, 100)
     assert record is not None and record.damaged and record.lost_s == 0
+
+
+@pytest.mark.parametrize("step", ["complete", "clean_up"])
+async def test_a_session_outlives_a_run_that_leaves_snapshots_behind(
+    world: World, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    cluster = world.cluster
+    await world.start()
+    session, receiver = world.session, cluster["n2"].service(Receiver)
+    with monkeypatch.context() as patch, contextlib.suppress(TaskFailed):
+        patch.setattr(receiver.replicas, step, failure := AsyncMock(side_effect=KvorumError("interrupted")))
+        await cluster.run_replication(100)
+        await until(lambda: failure.called)
+    assert failure.called
+    await cluster.run_replication(100)
+    assert await world.in_sync() == session
+    async with receiver.locks["100-0"]:
+        replica = await receiver.replica("100-0")
+        volumes = StorageVolumes(cluster["n2"].service(Storages), cluster["n2"].store)
+        for volume in replica.all_volumes:
+            assert await volumes.snapshots(volume) == {point.snapshot for point in replica.points}
+    await cluster.manage(100)
+    await cluster["n1"].kill()
+    await world.witness.sees_writes("n2")
 
 
 async def test_a_downgraded_source_loses_its_entry(world: World) -> None:

@@ -238,6 +238,17 @@ class SessionHost:
             log.warning("replication job %s: the guest must leave sync: %s", job, error)
             await self.interrupt(job)
 
+    async def tidy(self, job: str, session: str) -> None:
+        """Remove what an interrupted run has left in a replica, if that is possible within its session."""
+        if not (self.serves(job, session) and self.attached()[job].server.has_overlays):
+            return
+        try:
+            await self.release_images(job)
+            await self._replicas.tidy(job)
+        except KvorumError as error:
+            log.info("replication job %s: leftovers are removed out of sync: %s", job, error)
+        await self.settle(job)
+
     async def interrupt(self, job: str) -> None:
         """Fail all further writes of a session. This needs no lock, and ``end`` does the rest."""
         if (hosted := self.attached().get(job)) is not None:

@@ -496,18 +496,19 @@ class Replicas:
             self._changed_jobs.discard(job)
         self._tidied.add(job)
 
-    async def find_out_if_tidy(self, job: str) -> None:
-        """Look whether a replica has leftovers, which a new daemon does not know. Its volumes may be open."""
+    async def is_tidy(self, job: str) -> bool:
+        """Returns whether a replica has no leftovers. A new daemon looks. The volumes may be open."""
         if job in self._tidied or (replica := await self.current(job)) is None or core.unneeded(replica):
-            return
+            return job in self._tidied
         for volume in replica.all_volumes:
             if not all(replica.snapshots.get(volume, {}).values()):
-                return
+                return False
             if volume not in replica.kept and core.orphaned_snapshots(
                 replica, volume, await self._volumes.snapshots(volume)
             ):
-                return
+                return False
         self._tidied.add(job)
+        return True
 
     def note_untidy(self, job: str) -> None:
         """Note that a replica's volumes may get snapshots that its record never lists."""

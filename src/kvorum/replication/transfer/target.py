@@ -195,8 +195,9 @@ class Receiver:
             and (await self.replica(job)).owed is None
             and not await self.replicas.check(job)
         )
-        if is_intact and not await self.replicas.find_vanished(job):
-            await self.replicas.find_out_if_tidy(job)
+        if is_intact and not await self.replicas.find_vanished(job) and not await self.replicas.is_tidy(job):
+            await self.stop_serving(job)
+            await self.sessions.tidy(job, request.session)
         if not (is_intact and await self.replicas.is_ready(blank, disks, request.snapshots)):
             return Ready(replica=blank, fresh=(), must_leave=True)
         if (await self.replica(job)).lent:  # by a migration that has failed, or has come from here
