@@ -41,8 +41,10 @@ with open(path, "w") as file:
 """
 
 
-def state(cluster: Cluster, *nodes: str) -> list[str]:
-    return [cluster.run(node, "sh", "-c", _STATE).stdout for node in nodes]
+def state(cluster: Cluster, *nodes: str) -> list[tuple[str, str]]:
+    return [
+        (node, line) for node in nodes for line in cluster.run(node, "sh", "-c", _STATE).stdout.splitlines()
+    ]
 
 
 def links(cluster: Cluster, node: str) -> list[str]:
