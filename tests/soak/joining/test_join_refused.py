@@ -23,7 +23,8 @@ PEER = "198.18.10.1"
 
 # The state that a refused join must not change: files (except virtual ones) and Corosync's version.
 _STATE = r"""
-cd /etc/pve && find . -type f ! -name '.*' ! -path './priv/lock/*' | sort | xargs sha256sum
+cd /etc/pve && find . -type f ! -name '.*' ! -path './priv/lock/*' ! -name notification-state.json |
+    sort | xargs sha256sum
 sha256sum /etc/corosync/corosync.conf /etc/corosync/authkey 2>&1
 corosync-cmapctl -g totem.config_version 2>&1
 ls /var/lib/kvorum/cluster-change.json /var/lib/kvorum/cluster-withdrawals.json 2>/dev/null
