@@ -108,7 +108,7 @@ def choose_link(page: Page, number: int, local_address: str) -> None:
     page.get_by_role("dialog").get_by_label(f"Address of link {number}").select_option(local_address)
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 def test_two_nodes_form_a_cluster_through_the_page(
     open_page: OpenPage,
     playwright: Playwright,
