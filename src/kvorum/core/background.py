@@ -7,6 +7,8 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Coroutine
 from typing import TypeVar
 
+from kvorum.core.waiting import until_done
+
 T = TypeVar("T")
 
 
@@ -30,7 +32,7 @@ async def to_its_end(work: Awaitable[T]) -> T:
     try:
         return await asyncio.shield(future)
     except asyncio.CancelledError:
-        await asyncio.gather(future, return_exceptions=True)
+        await until_done(future)
         raise
 
 

@@ -23,7 +23,7 @@ async def until_first(
     return done
 
 
-async def until_done(task: asyncio.Task[Any]) -> None:
+async def until_done(task: asyncio.Future[Any]) -> None:
     """Wait for a task's end in a ``finally`` block. The task goes on if the caller is cancelled.
 
     The caller's own error may keep it from asking for the result. The task's error is then not logged.
