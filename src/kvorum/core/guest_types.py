@@ -74,6 +74,14 @@ class GuestType(Enum):
         """Returns a guest's name in messages, such as ``CT 100``."""
         return f"{self.noun} {vmid}"
 
+    def timeline(self, vmid: int | str) -> str:
+        """Returns the command that lists a guest's earlier states."""
+        return f"{self.command} timeline {vmid}"
+
+    def go_back(self, vmid: int | str) -> str:
+        """Returns the command that starts a guest from the earlier state ``ID``."""
+        return f"{self.timeline(vmid)} --go-back ID"
+
     def config_folder(self, node: str) -> str:
         """Returns the folder with a node's configurations of this type."""
         return f"nodes/{node}/{self.folder}"

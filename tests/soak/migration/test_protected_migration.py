@@ -381,8 +381,9 @@ async def test_migrations_back_and_forth_keep_as_many_restore_points_as_the_job(
 
 @pytest.mark.parametrize("count", [1, 2])
 @pytest.mark.parametrize("is_live", [False, True])
-async def test_a_rollback_can_be_undone_after_a_migration_and_further_runs(
-    three_nodes: ThreeNodes, count: int, is_live: bool
+@pytest.mark.parametrize("way", ["n2", "n2 n1", "n2 n3"])
+async def test_a_rollback_can_be_undone_after_migrations_and_further_runs(
+    three_nodes: ThreeNodes, count: int, is_live: bool, way: str
 ) -> None:
     cluster, guest = three_nodes, await running(three_nodes)
     await cluster.replicate(100, "n2")
@@ -391,7 +392,10 @@ async def test_a_rollback_can_be_undone_after_a_migration_and_further_runs(
     back = {"point": points(cluster, "n2")[-1].id, "start": is_live}
     await guest.run("POST", "status/stop")
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", back)
-    assert "WARN" not in await migrate_and_run(guest, "n2")
+    first, *others = way.split()
+    assert "WARN" not in await migrate_and_run(guest, first)
+    for node in others:
+        await migrate_and_run(guest, node)
     for _ in range(count + 1):
         await asyncio.sleep(1)  # restore points are compared by their seconds
         await cluster.run_replication(100)

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
+import time
 
 import pytest
 from sync_world import JOB, KEYS, World, world_fixture  # noqa: F401
+from three_nodes import until
 
 from kvorum.core.ids import VolumeId
+from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.transfer.target import Receiver
 
@@ -99,3 +102,34 @@ async def test_an_asynchronous_job_to_a_third_node_runs_in_sync(world: World) ->
     await world.operate("POST", "migrate", target="n3", online=1, **{"with-local-disks": 1})
     await world.in_sync(after=session)
     await world.assert_equal_disks()
+
+
+@pytest.mark.parametrize("event", ["failover", "migration"])
+async def test_a_rollback_can_be_undone_after_the_replica_has_become_the_disks(
+    world: World, event: str
+) -> None:
+    cluster, live = world.cluster, {"online": 1, "with-local-disks": 1}
+    await world.start()
+    await cluster.run_replication(100)
+    await world.operate("POST", "status/stop")
+    await until(lambda: not world.replica().session)
+    world.witness.flushed = 0
+    back = {"point": world.replica().points[-1].id, "start": 1}
+    await cluster.run("POST", f"/kvorum/nodes/n1/replication/{JOB}/rollback", back)
+    await world.in_sync()
+    (saved,) = (each.snapshot for each in world.replica().points if each.undoes_rollback(time.time()))
+    if event == "failover":
+        await cluster["n1"].kill()
+        await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "source-is-off": 1})
+        await cluster["n1"].boot()
+    else:
+        await world.operate("POST", "migrate", target="n2", **live)
+    assert saved in tree.snapshots(cluster.config(100))
+    await world.in_sync()
+    await cluster.run_replication(100)
+    await world.in_sync()
+    await world.assert_equal_disks()
+    await world.operate("POST", "migrate", target="n1", **live)
+    await world.in_sync()
+    await world.operate("POST", f"snapshot/{saved}/rollback")
+    assert cluster.config(100).text("parent") == saved

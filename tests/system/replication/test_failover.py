@@ -27,7 +27,7 @@ from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.placement import offers
-from kvorum.replication.copies import failover
+from kvorum.replication.copies import failover, point_snapshots
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates
@@ -368,7 +368,7 @@ async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: 
     path = node.storages.of(volume).path(volume)
     leftovers = await leftovers_after_failover(lost)
     [listed] = [item for item in await leftovers.find() if item.volume == str(volume)]
-    assert listed.kind == "last-state" and "pvesr copies 100" in listed.why
+    assert listed.kind == "last-state" and "qm timeline 100" in listed.why
     # The guest migrates back, and is destroyed.
     await node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await node.store.write(config_path("n1", 100), "memory: 32\n")
@@ -485,6 +485,31 @@ async def test_a_guest_with_a_tpm_fails_over_at_the_first_attempt(lost: LostNode
     await lost.settle()
     assert lost.node.manager.registry.config(100).disks["tpmstate0"].file.endswith(".raw")
     assert lost.replication.replicas.read("100-0") is None
+
+
+@pytest.mark.parametrize(("limit", "lost_count"), [(2, 0), (1, 1)])
+async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
+    lost: LostNode, monkeypatch: pytest.MonkeyPatch, limit: int, lost_count: int
+) -> None:
+    monkeypatch.setattr(point_snapshots, "MAX_SNAPSHOTS", limit)
+    await lost.node.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tpoints 3\n")
+    source, node = lost.replication.source, lost.node
+    state = await source.storages.get("local").allocate(100, 4 * MIB, "raw")
+    await source.manager.registry.edit(100, {"tpmstate0": f"{state},size=4M,version=v2.0"}, who="root@pam")
+    for byte in range(3):
+        source.storages.of(state).path(state).write_bytes(bytes([byte + 1]) * 4 * MIB)
+        await lost.replication.run()
+    await lost.copies()
+    points = lost.replication.replica().points
+    await lost.take_over()
+    await lost.settle()
+    assert sum(points[0].id in line for line in lost.replication.log.warnings) == lost_count
+    names = [point.snapshot for point in points[lost_count:-1]]
+    assert tree.snapshots(node.manager.registry.config(100)).keys() == {*names}
+    for byte, name in enumerate(names, lost_count):
+        await node.snapshots.roll_back(100, name, who="root@pam", log=lost.replication.log)
+        volume = node.manager.registry.config(100).disks["tpmstate0"].volume
+        assert node.storages.of(volume).path(volume).read_bytes() == bytes([byte + 1]) * 4 * MIB
 
 
 async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_again(lost: LostNode) -> None:

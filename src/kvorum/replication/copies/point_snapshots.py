@@ -2,7 +2,8 @@
 
 A restore point is a snapshot inside a volume, so it can't follow the guest's replica to another node. After a
 failover, the snapshots stay until the user deletes them. After a migration, they still count as the job's
-restore points, and expire like the others.
+restore points, and expire like the others. A point that undoes a recent rollback has the only copy of its
+data, so it becomes an ordinary snapshot, which is replicated and migrates.
 """
 
 from __future__ import annotations
@@ -37,7 +38,11 @@ from kvorum.storage import Storages
 from kvorum.store import Store
 
 MAX_SNAPSHOTS = 100
-"""The most restore points that a migration turns into snapshots. Each enlarges the guest's configuration."""
+"""The most restore points that a migration, or a failover with a TPM, turns into snapshots.
+
+Each enlarges the guest's configuration, and its TPM state may have to be copied before the guest can run.
+"""
+UNDO_NOTE = "The disks before going back to a restore point"
 
 
 class CopyJudge:
@@ -63,18 +68,36 @@ def disks_of(replica: Replica, point: Point) -> dict[str, ReplicaDisk]:
     return {key: ReplicaDisk(volume, sizes.get(volume, 0)) for key, volume in point.disks.items()}
 
 
-def with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica) -> GuestConfig:
-    """Returns the configuration with a snapshot for each restore point but the newest.
+def _note(point: Point, job: str, *, expires: bool) -> str:
+    return UNDO_NOTE if point.undoes_rollback(time.time()) else tree.point_note(job, expires=expires)
+
+
+def across_failover(replica: Replica, log: TaskLog, *, keeps_history: bool, has_tpm: bool) -> list[Point]:
+    """Returns the earlier restore points that survive a failover, and warns about those beyond the limit."""
+    points = [each for each in replica.points[:-1] if keeps_history or each.undoes_rollback(time.time())]
+    if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
+        log.warn(
+            f"the restore points of job {replica.job} with the ids {', '.join(each.id for each in lost)} are "
+            f"lost, because a VM with a TPM keeps only {MAX_SNAPSHOTS} as snapshots"
+        )
+        return points[-MAX_SNAPSHOTS:]
+    return points
+
+
+def with_points(
+    judge: CopyJudge, config: GuestConfig, replica: Replica, points: Sequence[Point]
+) -> GuestConfig:
+    """Returns the configuration with a snapshot for each of these restore points.
 
     A restore point has no state of a shared disk, so its snapshot leaves that disk out. A rollback then keeps
     the disk as an unused one. If the guest has kept snapshots, the restore points are a tree of their own.
     """
     parent, is_apart = "", bool(tree.snapshots(config))
-    for point in replica.points[:-1]:
+    for point in points:
         earlier = parse_config(replica.vmid, point.config)
         point_config = judge.verdict(earlier, disks_of(replica, point)).config
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
-        text = tree.point_note(replica.job, expires=False)
+        text = _note(point, replica.job, expires=False)
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
         section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
         del section["snapstate"]
@@ -140,7 +163,7 @@ def across_migration(
 
     ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. The newest
     ``job.points`` stay. A job with one restore point keeps no history, so the moment of the move replaces it.
-    A point that undoes a recent rollback stays too, as a snapshot that does not expire.
+    A point that undoes a recent rollback stays too.
     """
     files = {config.disks[key].file for key in keys}
     here = [
@@ -164,7 +187,7 @@ def across_migration(
         -MAX_SNAPSHOTS:
     ]
     for point in usable:
-        note = tree.point_note(job.id, expires=point not in undoing)
+        note = _note(point, job.id, expires=True)
         arriving.append(_as_snapshot(point, config, note, arriving[-1].name if arriving else ""))
         for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))

@@ -41,10 +41,11 @@ from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.copies import differences, primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
+    across_failover,
     delete_point_snapshots,
     disks_of,
-    with_earlier_points,
     with_lost_snapshots,
+    with_points,
 )
 from kvorum.replication.copies.primary import Branch, Move
 from kvorum.replication.copies.record import Failover, Promotion, Record
@@ -136,9 +137,9 @@ class Promoter:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
         job = jobs(store).get(record.job)
         keeps_history = not record.session or job is None or job.points > 1
-        # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
-        if replica is not None and keeps_history and TPM not in copy.disks and not after.template:
-            after = with_earlier_points(judge, after, replica)
+        if replica is not None and not after.template:
+            points = across_failover(replica, log, keeps_history=keeps_history, has_tpm=TPM in copy.disks)
+            after = with_points(judge, after, replica, points)
         record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
@@ -174,7 +175,7 @@ class Promoter:
         if primary.is_promoted(self._store, replica):
             raise ReplicationError(
                 f"this restore point is inside the present disks of {config.label}, and would overwrite "
-                f"them; 'pvesr copies {replica.vmid}' lists the other copies"
+                f"them; '{config.type.timeline(replica.vmid)}' lists the other copies"
             )
         # The rollback comes first, so that no half-written volume has the name of a disk.
         for volume in replica.newest.disks.values():
