@@ -68,9 +68,7 @@ class Remedies:
         """
         vmid = guest.vmid
         self._note(f"  Kvorum says: {message}")
-        if not any(
-            command.startswith((_RECOVER, f"pvesr copies {vmid}")) for command in commands_in(message)
-        ):
+        if not any(each.startswith(_RECOVER) or f" timeline {vmid}" in each for each in commands_in(message)):
             raise Stuck(f"VM {vmid} is off, and this names no remedy: {message}")
         problems = await self._api.get("/cluster/problems")
         texts = [f"{row['message']}\n{row.get('remedy', '')}" for row in problems]
@@ -84,18 +82,18 @@ class Remedies:
 
     async def _recover(self, guest: Guest, command: str, rows: list[Row]) -> None:
         words = command.split()[2:]
-        if len(words) < 2 or words[1] == "COPY":  # the message leaves the choice to the reader
+        if len(words) < 2:  # the message leaves the choice to the reader
             dated = [row for row in rows if row["time"] or row.get("primary")]
             complete = [row for row in dated if {*guest.keys} <= {*row["disks"].split()}]
             if not complete:
                 raise KvorumError(f"the list has no complete copy: {rows}")
             words[:2] = [str(guest.vmid), complete[0]["copy"], "--node", complete[0]["node"]]
-        named = [row for row in rows if row["copy"] == words[1]]
+        named = [row for row in rows if words[1] in (row["copy"], row["kind"] == "replica" and row["job"])]
         if not named:
             raise KvorumError(f"the list lacks the copy {words[1]}: {rows}")
         if not any(row.get("primary") or "in sync" in row.get("note", "") for row in named):
             self._judge.put_at_risk(guest.vmid, named[0]["time"] - ROUNDING_S)
-        self.used.add(words[1])
+        self.used.add(named[0]["copy"])
         command = " ".join([_RECOVER, *words])
         try:
             await self.type(command)

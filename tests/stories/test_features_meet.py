@@ -41,7 +41,7 @@ async def test_a_guest_fails_over_to_its_replica_and_the_returned_node_keeps_its
     assert three_nodes.read(100) == 7
     await three_nodes["n1"].boot()
     leftovers = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
-    assert ["pvesr copies 100" in item["why"] for item in leftovers] == [True]
+    assert ["qm timeline 100" in item["why"] for item in leftovers] == [True]
     await three_nodes.run_replication(100)
     leftovers = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
     assert [(item["kind"], item["vmid"]) for item in leftovers] == [("last-state", 100)]

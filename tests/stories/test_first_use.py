@@ -76,7 +76,7 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes["n1"].boot()
     await until(lambda: three_nodes["n1"].service(LastStates)._read())
     said = refusal(three_nodes, "n2", "n3")
-    assert "has a replica" not in said and "pvesr copies 100" in said and "100.conf" not in said
+    assert "has a replica" not in said and "qm timeline 100" in said and "100.conf" not in said
 
     async def kinds() -> list[str]:
         return [row["kind"] for row in await three_nodes.call("GET", "/kvorum/copies/100")]

@@ -66,10 +66,6 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
         "run": "run a job now",
         "update": "change a job",
         "delete": "remove a job and its replica",
-        "copies": "list a guest's copies",
-        "recover": "start a guest from a copy",
-        "clone-copy": "open a copy as a new guest",
-        "delete-copy": "delete a copy",
     },
     "ha-manager": {
         "status": "show what HA is doing",

@@ -242,12 +242,10 @@ class _Run:
         if not (action := timeline.action_of(options)):
             parameters.pop("yes", None)
             return self._call(entry, parameters, presentation)
-        client, task = (
-            Client(node_paths().daemon_socket),
-            entry._replace(method=entry.method._replace(task=True)),
-        )
+        client = Client(node_paths().daemon_socket)
+        task = entry._replace(method=entry.method._replace(task=True))
         for call in timeline.prepare(client, action, options):
-            if status := self._finish(client, task, client.call(*call), presentation):
+            if (upid := client.call(*call)) and (status := self._finish(client, task, upid, presentation)):
                 return status
         return 0
 

@@ -1,4 +1,4 @@
-"""Carries out the actions of ``qm timeline`` and ``pct timeline``: go back to an entry, clone it, delete it.
+"""Carries out the actions of ``qm timeline`` and ``pct timeline``: go back, clone, pin, unpin and delete.
 
 ``plan`` chooses the operation that the entry's source has, and says what it does. The operation checks the
 request before it changes anything, and shuts the guest down itself.
@@ -20,12 +20,14 @@ _OPTIONS = {
     "go-back": {"place", "storage", "start", "source-is-off"},
     "clone": {"place", "storage", "newid"},
     "delete": {"place", "force"},
+    "pin": {"place"},
+    "unpin": {"place"},
 }
 """The actions, each with the options that it takes."""
 
 
 class Call(NamedTuple):
-    """A request that starts a task."""
+    """A request, which may start a task."""
 
     verb: str
     path: str
@@ -64,7 +66,7 @@ def prepare(client: Client, action: str, options: Mapping[str, str]) -> list[Cal
         options = {**options, "newid": str(client.call("GET", "/cluster/nextid", wanted))}
     text, calls = plan(timeline, action, options, runs=runs)
     print(text, flush=True)
-    if action != "clone" and options.get("yes") != "1":
+    if action in ("go-back", "delete") and options.get("yes") != "1":
         if not sys.stdin.isatty():
             raise NotConfirmed("nothing was changed; confirm with --yes")
         require_yes("Go on (yes/no)? ", input)
@@ -78,6 +80,8 @@ def plan(timeline: Json, action: str, options: Mapping[str, str], *, runs: bool 
     if entry is None:
         where = f" (no answer from {places_text(timeline['unseen'])})" if timeline["unseen"] else ""
         raise CommandFailure(f"guest {vmid} has no state '{id}'{where}; leave out --{action} to list the ids")
+    if action in ("pin", "unpin"):
+        return _Planner(timeline, entry, options).pin(action)
     if action not in entry["actions"]:
         raise CommandFailure(f"--{action} does not apply to '{id}': {_obstacle(entry, action)}")
     if "storage" in options and ("copy" in entry or ("snapshot" in entry and action == "go-back")):
@@ -96,7 +100,7 @@ def _obstacle(entry: Json, action: str) -> str:
             "it is of an earlier guest with this id; use --clone" if entry.get("earlier") else "it is in sync"
         )
     if "copy" not in entry:
-        return "the backup is protected; unpin it first, on the page's Timeline tab"
+        return "the backup is pinned; use --unpin first"
     return "the guest uses these disks" if entry["copy"].get("primary") else "its replication job needs it"
 
 
@@ -116,8 +120,10 @@ class _Planner:
     def go_back(self, runs: bool) -> Plan:
         entry, home = self._entry, self._home
         start = self._options.get("start", str(int(runs or "source-is-off" in self._options)))
+        is_stopped = "snapshot" in entry or ("copy" in entry and "failure" in self._timeline and start == "1")
         # Kvorum 0.4 lacks some of these parameters, so only those that are set are sent.
-        power = {name: "1" for name, is_set in (("shutdown", runs), ("start", start == "1")) if is_set}
+        wishes = {"shutdown": runs and not is_stopped, "start": start == "1"}
+        power = {name: "1" for name, is_set in wishes.items() if is_set}
         count = sum("snapshot" in each for each in self._timeline["entries"])
         if "snapshot" in entry:
             loss = "All later changes of its disks and settings are lost."
@@ -147,7 +153,7 @@ class _Planner:
             call = self._restore(
                 home or self._node, {"vmid": self._vmid, "force": str(int(bool(home))), **power}
             )
-        first = f"is {'stopped' if 'snapshot' in entry else 'shut down'} first, and " * runs
+        first = f"is {'stopped' if is_stopped else 'shut down'} first, and " * runs
         then = "runs" if start == "1" or entry.get("memory") else "is off"
         loss = loss if home else f"It is created again on {self._node}."
         if len(self._places) > 1:
@@ -178,15 +184,27 @@ class _Planner:
         elif "copy" in self._entry:
             calls = [Call("DELETE", self._copies, {**self._copy, **self._given("force")})]
         elif kept := [place for place in self._places if place.get("protected")]:
-            raise CommandFailure(f"the backup on {places_text(kept)} is protected; choose another --place")
+            raise CommandFailure(
+                f"the backup on {places_text(kept)} is pinned; use --unpin first, or choose another --place"
+            )
         else:
-            calls = [
-                Call("DELETE", f"/nodes/{p['node']}/storage/{p['storage']}/content/{quote(p['volid'])}", {})
-                for p in self._places
-            ]
+            calls = self._for_each_backup("DELETE", {})
         is_unique = self._entry["kind"] in ("last-state", "disks")
         text = f"The state of {self._time} on {places_text(self._places)} is deleted for good."
         return Plan(text + " It may have data that was never replicated." * is_unique, calls)
+
+    def pin(self, action: str) -> Plan:
+        if self._entry["kind"] != "backup":
+            raise CommandFailure(f"--{action} does not apply to '{self._entry['id']}': it is no backup")
+        effect = "stays until you unpin it" if action == "pin" else "may be deleted by its retention"
+        calls = self._for_each_backup("PUT", {"protected": str(int(action == "pin"))})
+        return Plan(f"The backup of {self._time} on {places_text(self._places)} {effect}.", calls)
+
+    def _for_each_backup(self, verb: str, parameters: dict[str, str]) -> list[Call]:
+        paths = (
+            f"/nodes/{p['node']}/storage/{p['storage']}/content/{quote(p['volid'])}" for p in self._places
+        )
+        return [Call(verb, path, parameters) for path in paths]
 
     def _restore(self, node: str, parameters: dict[str, str]) -> Call:
         volid = self._places[0]["volid"]

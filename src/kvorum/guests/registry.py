@@ -127,6 +127,10 @@ class Registry:
         file = self.find_file(vmid)
         return GuestType.VM if file is None else GuestType.of_path(file.path)
 
+    def timeline(self, vmid: int) -> str:
+        """Returns the command that lists a guest's earlier states."""
+        return self.type_of(vmid).timeline(vmid)
+
     def label(self, vmid: int) -> str:
         """Returns a guest's name in messages, such as ``VM 100``."""
         return self.type_of(vmid).label(vmid)
@@ -178,10 +182,7 @@ class Registry:
                 else ErrorCode.GUEST_MISSING.cause(vmid=vmid)
             )
             if owner in {*self.store.membership.nodes} - {*self.store.membership.online}:
-                where += (
-                    f", which is offline; 'pvesr copies {vmid}' lists the copies from which 'pvesr recover' "
-                    "can start it"
-                )
+                where += f", which is offline; '{type.timeline(vmid)}' can start it from a copy"
             raise GuestError(f"Configuration file '{path}' does not exist: {where}").with_cause(cause)
         return file
 

@@ -199,6 +199,7 @@ class Resource(Tenant):
         if not (nodes := self.too_old & allowed):
             return ""
         lag, node = min((self.lags[node], node) for node in nodes)
+        accept = f"accept the loss with '{type_of(self.sid).go_back(vmid_of(self.sid))}'"
         if not self.shall_run:
             return (
                 f"It shall stay off, and its replica on {node} may lack data, so HA leaves it on "
@@ -207,24 +208,22 @@ class Resource(Tenant):
         if self.is_intact:
             return (
                 f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
-                f"{self.node}, unless you accept the loss with 'pvesr recover'."
+                f"{self.node}, unless you {accept}."
             )
         if self.max_replica_age is None:
             return (
                 f"Its replica on {node} is {span(max(lag, 1))} behind, and its disk may work again. It "
-                "waits, unless you set max_replica_age, or accept the loss with 'pvesr recover'."
+                f"waits, unless you set max_replica_age, or {accept}."
             )
         if self.is_sync_limit:
             behind = f" ({span(lag)} behind)" if lag >= 1 else ""
             return (
                 f"Its replica on {node} is not in sync{behind}, and a guest with a synchronous job accepts "
-                f"no loss unless max_replica_age is set. It waits for {self.node}, unless you accept the "
-                "loss with 'pvesr recover'."
+                f"no loss unless max_replica_age is set. It waits for {self.node}, unless you {accept}."
             )
         return (
             f"Its replica on {node} is {span(max(lag, 1))} behind, and max_replica_age allows "
-            f"{span(self.max_replica_age or 0)}. It waits for {self.node}, unless you accept the "
-            f"loss with 'pvesr recover'."
+            f"{span(self.max_replica_age or 0)}. It waits for {self.node}, unless you {accept}."
         )
 
     @property

@@ -233,7 +233,7 @@ class _Case(Findings):
                 code = Code.FOREIGN
                 remedy = f"{ref.remedy}, because replication copies only a {type.noun}'s own disks"
             if self.node.replica:
-                remedy += f", or start the {type.noun} without this disk by 'pvesr recover'"
+                remedy += f", or start the {type.noun} without this disk, from its timeline"
             message = f"{key}: node '{name}' has no replica of '{volume}'"
             self.obstacles.append(Finding(code, message, remedy, key, volume))
         message = (

@@ -78,6 +78,8 @@ class Timeline(msgspec.Struct, frozen=True, kw_only=True):
     type: Literal["qemu", "lxc"] | None = None
     parent: str | None = None
     """The snapshot that the present state descends from."""
+    failure: str | None = None
+    """How a local disk has failed. Going back to a copy with a start then ends the guest at once."""
 
 
 def of_snapshots(config: GuestConfig, node: str) -> list[Entry]:
@@ -97,10 +99,16 @@ def of_snapshots(config: GuestConfig, node: str) -> list[Entry]:
     return entries
 
 
+def failure(rows: Sequence[CopyRow]) -> str | None:
+    """Returns how a disk of the primary has failed."""
+    return next((row["note"] for row in rows if row.get("remark") == "failed"), None)
+
+
 def of_copies(rows: Sequence[CopyRow], config: GuestConfig | None) -> list[Entry]:
     """Returns the entries for the rows of ``pvesr copies``."""
     unknown = {row["node"] for row in rows if row["kind"] == "unknown"}
     homes = {row["node"] for row in rows if row["kind"] == "primary" and not row.get("lacks")} - unknown
+    homes = set() if failure(rows) else homes
     disks, entries = config.disks if config else {}, []
     for row in rows:
         kind, node = row["kind"], row["node"]

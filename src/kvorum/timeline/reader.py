@@ -49,6 +49,7 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     return Timeline(
         entries=model.joined(entries), unseen=unseen, node=home or None,
         type=config.type.api if config else None, parent=(config.text("parent") or None) if config else None,
+        failure=model.failure(rows),
     )  # fmt: skip
 
 

@@ -59,6 +59,17 @@ def test_a_stopped_vm_can_stay_on_its_node_and_be_rolled_back(page: Page, server
     assert last_request(server) == ("POST", "/kvorum/nodes/pve2/replication/102-0/rollback", {"point": POINT})
 
 
+def test_a_vm_with_a_failed_disk_goes_to_its_replica_without_a_shutdown(page: Page, server: Any) -> None:
+    add_copies(server, 100, "pve2")
+    server.world.copies[100].append({"kind": "primary", "node": "pve", "primary": 1, "remark": "failed"})
+    visit(page, "100/timeline")
+    act(rows_of(page).first, "Go back")
+    press(page, "Start on pve2")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    form = {"node": "pve2", "copy": f"{0:016x}", "source-is-off": "0"}
+    assert last_request(server) == ("POST", "/kvorum/copies/100/recover", form)
+
+
 def test_the_copies_of_a_dead_nodes_vm_need_confirmations(page: Page, server: Any) -> None:
     add_copies(server, 110, "pve", last=1)
     server.world.online.discard("pve2")

@@ -48,7 +48,7 @@ async def test_a_job_goes_on_after_an_earlier_point_is_deleted_and_keeps_its_new
     with pytest.raises(KvorumError, match="are the primary of VM 100"):
         await delete(three_nodes, {"copy": "disks"}, force=1)
     await delete(three_nodes, middle)
-    with pytest.raises(KvorumError, match="does not exist on any node; 'pvesr copies 100'"):
+    with pytest.raises(KvorumError, match="does not exist on any node; 'qm timeline 100'"):
         await delete(three_nodes, middle)
     await three_nodes.write(100, 10)
     await three_nodes.run_replication(100)
@@ -234,7 +234,7 @@ async def test_disks_on_several_nodes_need_the_node_and_the_right_to_destroy(thr
     for node in ("n2", "n3"):
         shutil.copytree(*(three_nodes[each].paths.state / "vz/images/100" for each in ("n1", node)))
     row, _ = await copies(three_nodes, ("disks", "n2"), ("disks", "n3"))
-    assert row["origin"] == "left" and "pvesr copies 100" in await advice(three_nodes, "n2")
+    assert row["origin"] == "left" and "qm timeline 100" in await advice(three_nodes, "n2")
     with pytest.raises(ParameterError, match="n2 and n3 have a copy 'disks'; choose one with --node"):
         await delete(three_nodes, row)
     with pytest.raises(ParameterError, match="no node 'n4'"):

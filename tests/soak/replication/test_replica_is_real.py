@@ -44,7 +44,9 @@ async def test_a_restore_of_the_wrong_backup_leaves_all_restore_points(three_nod
     kept = [await content(cluster, point, "100-900") for point in record(cluster, "100-900").points]
     assert kept[-1] == pattern(1, 2)
     assert pattern(1) in kept
-    await until(lambda: "100-900" in str(cluster["n1"].service(Runner).status("100-0").get("kvorum-trouble")))
+    await until(
+        lambda: "are kept" in str(cluster["n1"].service(Runner).status("100-0").get("kvorum-trouble"))
+    )
 
 
 async def two_runs(cluster: ThreeNodes, storage: str = "local", points: int = 1) -> bytes:

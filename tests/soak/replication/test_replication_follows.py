@@ -153,7 +153,7 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
     (row,) = await cluster.call("GET", "/kvorum/nodes/n2/replicas")
     assert row["replica_neglect"] == Neglect.NO_JOB and "now replicates to node n3" in row["replica_text"]
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
-    assert leftover["why"].endswith("'pvesr copies 100'")
+    assert leftover["why"].endswith("'qm timeline 100'")
 
     await cluster["n3"].service(Receiver).remove("100-0")  # as when the job is deleted and created again
     await until(lambda: not state(cluster, "n3").usable)
@@ -194,7 +194,7 @@ async def test_ha_loses_no_more_data_than_allowed(three_nodes: ThreeNodes) -> No
 
     await until(lambda: waits().keys() == {"vm:101", "vm:102"} and cluster.node_of(100) == "n2")
     assert (cluster.node_of(101), cluster.node_of(102)) == ("n1", "n1")
-    assert "until somebody starts it" in waits()["vm:101"] and "'pvesr recover'" in waits()["vm:102"]
+    assert "until somebody starts it" in waits()["vm:101"] and "--go-back" in waits()["vm:102"]
     record = failover.read(cluster.store, 100)
     assert record is not None and record.lost_s == 0
 

@@ -82,7 +82,7 @@ async def test_a_damaged_disk_does_not_replace_the_last_restore_point(
     (result,) = await asyncio.gather(replication.run(), return_exceptions=True)
     assert replication.holds() == [[1] * 4 + [0] * 12] * 2 and replication.replica().newest == first
     assert isinstance(result, KvorumError)
-    assert re.search(f"{KEYS[0]}: .* (is damaged|does not exist).*'pvesr recover 100 COPY'", str(result))
+    assert re.search(f"{KEYS[0]}: .* (is damaged|does not exist).*'pvesr recover 100 100-0'", str(result))
 
 
 @pytest.mark.parametrize("call", ["begin", "open", "complete"])

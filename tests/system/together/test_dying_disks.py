@@ -13,6 +13,9 @@ from guest_copies import power
 from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.output.timeline import listing
+from kvorum.cli.timeline import plan
 from kvorum.lifecycle.manager import GuestManager
 
 
@@ -62,6 +65,22 @@ async def test_an_older_replica_takes_one_command_that_names_the_loss(world: Wor
     assert cluster.runs_on(100) == "n1"
     task = await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert "lacks up to" in task.log and cluster.runs_on(100) == "n2"
+
+
+@pytest.mark.parametrize("is_in_sync", [False, True])
+async def test_going_back_takes_a_guest_away_from_its_failed_disk(world: World, is_in_sync: bool) -> None:
+    cluster = world.cluster
+    await (world.start() if is_in_sync else start_asynchronous(world))
+    fail_writes(cluster)
+    await problem(cluster)
+    timeline = await cluster.call("GET", "/kvorum/guests/100/timeline")
+    assert "A disk on n1 has failed" in listing(timeline, Presentation())
+    text, (call,) = plan(
+        timeline, "go-back", {"vmid": "100", "go-back": timeline["entries"][0]["id"]}, runs=True
+    )
+    assert "It will be on n2" in text and "is stopped first, and runs afterwards" in text
+    task = await cluster.run(*call)
+    assert ("was in sync" in task.log, cluster.runs_on(100)) == (is_in_sync, "n2")
 
 
 async def test_a_guest_whose_disk_has_shrunk_fails_over_at_its_start(three_nodes: ThreeNodes) -> None:

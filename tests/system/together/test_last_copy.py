@@ -67,7 +67,7 @@ async def test_a_guest_that_was_moved_from_an_online_node_gets_its_newer_disks_b
     both = rf"(?s)Node 'n1' has.*pvesr recover 100 disks\n.*node 'n2'.*pvesr recover 100 {replica['copy']}\n"
     with pytest.raises(KvorumError, match=both):
         await power(three_nodes, "start")
-    await until_advised(three_nodes, "n1", "pvesr copies 100")
+    await until_advised(three_nodes, "n1", "qm timeline 100")
     await recover(three_nodes, disks)
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
     await copies(three_nodes, ("replica", "n2"))
@@ -90,11 +90,11 @@ async def test_a_guest_starts_from_the_last_state_of_its_returned_node_when_its_
     def waits() -> str:
         return str([report.waiting for report in reports.crm_reports(three_nodes["n1"].store).values()])
 
-    await until(lambda: "pvesr recover" in waits())
-    with pytest.raises(KvorumError, match="pvesr copies 100"):
+    await until(lambda: "qm timeline 100" in waits())
+    with pytest.raises(KvorumError, match="qm timeline 100"):
         await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
     why = await advice(three_nodes, "n1")
-    assert "pvesr copies 100" in why and "cleanup" not in why and state["last"]
+    assert "qm timeline 100" in why and "cleanup" not in why and state["last"]
     with pytest.raises(KvorumError, match="may be its last copy"):
         await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})
     await three_nodes.run(
@@ -162,7 +162,7 @@ async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id
     await three_nodes.store.write(FILE, "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n")
     await reconcile(three_nodes)
     await three_nodes.store.transact([Delete(FILE), Delete(config_path("n1", 100))])  # as delnode does
-    await until_advised(three_nodes, "n2", "pvesr copies 100")
+    await until_advised(three_nodes, "n2", "qm timeline 100")
     with pytest.raises(KvorumError, match="--force 1"):
         await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
     replicas = three_nodes["n2"].service(Receiver).replicas
@@ -263,7 +263,7 @@ async def test_the_removal_of_a_new_guests_job_leaves_the_replica_of_an_earlier_
     await three_nodes.call("POST", "/cluster/replication", job)
     await three_nodes.call("DELETE", "/cluster/replication/100-0")
     await until(lambda: not jobs(three_nodes.store))
-    assert len(three_nodes["n2"].images()) == 1 and "pvesr copies" in await advice(three_nodes, "n2")
+    assert len(three_nodes["n2"].images()) == 1 and "qm timeline" in await advice(three_nodes, "n2")
 
 
 async def test_a_take_over_gives_up_if_the_guests_node_returns_before_the_commit(

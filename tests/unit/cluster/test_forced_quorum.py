@@ -66,6 +66,6 @@ async def test_the_absent_nodes_marks_and_sessions_are_forgotten(
         async with asyncio.timeout(60):
             await anext(store.watch(mark_path(100)))
     else:
-        assert all(f"pvesr copies {vmid}" in str([*log.lines, *ctx.warnings]) for vmid in (100, 101))
+        assert all(f"qm timeline {vmid}" in str([*log.lines, *ctx.warnings]) for vmid in (100, 101))
     assert claims(store) == [102, 103]
     assert read_mark(store, 100).until == 0, "nobody knows up to when the disks were unchanged"

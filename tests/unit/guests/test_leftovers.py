@@ -173,5 +173,5 @@ def test_the_advice_for_a_stray_volume_says_how_to_keep_its_data(
     volume = Volume(volid=f"st:7/vm-7-{name}.raw", content="images", format="raw", size=1, vmid=7)
     found = strays([volume], guests, (), local, (), [volume.volid] if is_named else [])
     assert len(found) == (guests != {7: False} or bool(local))
-    remedy = "pvesr copies 7" if is_named and guests == {7: False} else "qm disk rescan --vmid 7"
+    remedy = "qm timeline 7" if is_named and guests == {7: False} else "qm disk rescan --vmid 7"
     assert all(remedy in leftover.why and "pvesm free" not in leftover.why for leftover in found)

@@ -202,7 +202,7 @@ def test_a_failed_disk_costs_writes_only_within_an_explicit_limit(
     decisions = guest.report(result, DISK)
     if not targets:
         assert guest.status.state is (State.STARTED if result is Result.OK else State.ERROR)
-        assert "pvesr recover" in decisions.waiting[SID].sentence
+        assert "qm timeline 1" in decisions.waiting[SID].sentence
     assert [takeover.target for takeover in guest.report(Result.OK).takeovers] == targets
 
 

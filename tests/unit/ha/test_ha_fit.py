@@ -166,7 +166,7 @@ async def test_a_guest_that_waits_for_a_new_disk_is_told_how_to_start_without_it
     cluster = Cluster()
     await cluster.set_up(LOCAL + NEW_DISK, {}, ("n2",))
     reason = (await cluster.lose_n1()).waiting[SID].sentence
-    assert "ide1: node 'n2' has no replica" in reason and "'pvesr recover'" in reason
+    assert "ide1: node 'n2' has no replica" in reason and "from its timeline" in reason
 
 
 async def test_the_outlook_names_a_lost_snapshot_and_a_device_that_keeps_a_guest_from_migrating() -> None:

@@ -72,7 +72,8 @@ def test_a_twin_that_has_failed_its_test_is_named_and_not_restored() -> None:
         ({"go-back": "a", "newid": "200"}, "--newid needs --clone"),
         ({"go-back": "a", "storage": "nas"}, "leave out --storage"),
         ({"delete": "a"}, "its replication job needs it"),
-        ({"delete": BACKUP}, "on n2/local is protected"),
+        ({"delete": BACKUP}, "on n2/local is pinned; use --unpin"),
+        ({"pin": "a"}, "it is no backup"),
         ({"delete": BACKUP, "place": "n3"}, "only on n1/local and n2/local"),
         ({"delete": BACKUP, "place": "n1"}, "confirm with --yes"),
     ],
@@ -109,3 +110,23 @@ def test_going_back_to_a_backup_names_the_disks_that_it_detaches() -> None:
     entries = model.of_backups([backup("n1")], "n1", config.type, model.detached_by_restore(config))
     listed: Any = plain(model.Timeline(entries=entries, unseen=[], node="n1", type="qemu"))
     assert "leave out scsi1: " in command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).text
+
+
+@pytest.mark.parametrize(("action", "value"), [("pin", "1"), ("unpin", "0")])
+def test_a_backup_is_pinned_in_all_its_places_without_a_question(action: str, value: str) -> None:
+    client = mock.Mock(call=lambda *_: timeline(backups=[backup("n1"), backup("n2", protected=True)]))
+    calls = command.prepare(client, action, {"vmid": "100", action: BACKUP})
+    assert [(call.verb, call.path.split("/")[2], call.parameters) for call in calls] == [
+        ("PUT", node, {"protected": value}) for node in ("n1", "n2")
+    ]
+
+
+def test_snapshots_are_lacking_only_where_going_back_loses_them() -> None:
+    for origin, is_lacking in (("job", False), ("former-job", True)):
+        text = listing(timeline([NEWEST | {"origin": origin, "lacks": "snapshots"}]), Presentation())
+        assert ("lacks snapshots" in text) is is_lacking
+
+
+def test_an_id_that_nothing_has_is_an_error() -> None:
+    with pytest.raises(CommandFailure, match="no guest, copy or backup"):
+        listing({"entries": [], "unseen": []}, Presentation())

@@ -2216,7 +2216,7 @@ export interface Answers {
       disks?: string;
       lacks?: string;
       note?: string;
-      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone";
+      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed";
       job?: string;
       origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
       primary?: 0 | 1;
@@ -2274,7 +2274,7 @@ export interface Answers {
           disks?: string;
           lacks?: string;
           note?: string;
-          remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone";
+          remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed";
           job?: string;
           origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
           primary?: 0 | 1;
@@ -2295,6 +2295,7 @@ export interface Answers {
       node?: string;
       type?: "qemu" | "lxc";
       parent?: string;
+      failure?: string;
     };
   };
   "GET /kvorum/links": {

@@ -174,7 +174,7 @@ export const deProtection: ProtectionText = {
       differs: "Aufbewahrt, weil eine Prüfung einen Unterschied gefunden hat.",
       undone:
         "Die VM hat diese Disks benutzt, bevor der Cluster zu einer älteren Konfiguration zurückkehrte.",
-      neglected: "Kein Job hält diese Kopie aktuell.",
+      neglected: "Kein Job aktualisiert oder löscht diese Kopie.",
     },
     isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,
     isOffText:

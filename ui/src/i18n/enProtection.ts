@@ -167,7 +167,7 @@ export const enProtection = {
       doubted: "Kept, because the present disks are not known to descend from it.",
       differs: "Kept, because a verification has found a difference.",
       undone: "The VM used these disks before the cluster went back to an older configuration.",
-      neglected: "No job updates this copy.",
+      neglected: "No job updates or deletes this copy.",
     } as Labels,
     isOff: (nodes: string, count: number) => `${nodes} ${count === 1 ? "is" : "are"} switched off`,
     isOffText: "A node that is only cut off may still run the VM. The VM would then run twice.",

@@ -2,7 +2,7 @@
 
 /** The commands for which the page has a control. */
 const COMMANDS = [
-  "(qm|pct) (set|start|stop|shutdown|reboot|resume|migrate|unlock|resize|logs|disk move|move-volume)",
+  "(qm|pct) (set|start|stop|shutdown|reboot|resume|migrate|unlock|resize|logs|timeline|disk move|move-volume)",
   "pvesm (add|set(?! \\S+ --encryption-key)|status|list)",
   "pvesr (status|run|schedule-now|update|enable|create-local-job|copies|delete-copy|recover)",
   "pvecm (status|link|votes|delnode|qdevice|protect|protection|upgrade|notifications test)",

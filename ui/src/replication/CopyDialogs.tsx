@@ -12,7 +12,7 @@ import { CheckField, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest } from "../tree/model";
-import { hasItsDisks, keyOf, missingDisks, suspects, isInSync } from "./copyModel";
+import { hasFailedDisk, hasItsDisks, keyOf, missingDisks, suspects, isInSync } from "./copyModel";
 
 function useTimeOf(): (copy: CopyRow) => string {
   const { t, language } = useLanguage();
@@ -43,7 +43,7 @@ export function RecoverDialog({ vmid, guest, rows, copies, first, onClose }: Rec
   const unseen = guest ? suspects(rows, guest.node) : [];
   const nodes = unseen.join(", ");
   const disks = missingDisks(copy);
-  const home = guest && hasItsDisks(rows, guest.node) ? guest.node : undefined;
+  const home = guest && hasItsDisks(rows, guest.node) && !hasFailedDisk(rows) ? guest.node : undefined;
   const runs = home !== undefined && (guest?.resource.status === "running" || guest?.state === "paused");
   const job = home !== undefined && home !== copy.node && copy.origin === "job" ? copy.job : undefined;
   const rollsBack = stays && home !== undefined && job !== undefined;

@@ -28,6 +28,10 @@ export function lackingPrivilege(
   return needed[action].find((privilege) => !may(privilege));
 }
 
+/** Returns whether one of a VM's disks has failed. A start from a copy then ends the VM, without a shutdown. */
+export const hasFailedDisk = (rows: readonly CopyRow[]): boolean =>
+  rows.some((row) => row.remark === "failed");
+
 /** Returns whether a VM's node answers and has all its disks. */
 export const hasItsDisks = (rows: readonly CopyRow[], node: string): boolean =>
   rows.some((row) => row.kind === "primary" && row.node === node && !row.lacks) &&

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvorum.cli.arguments import Presentation
+from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.human import moment, size
 
 Json = Mapping[str, Any]
@@ -21,8 +22,11 @@ def listing(value: Any, presentation: Presentation) -> str:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     lines += [f"Not listed: {place_name(each)} {_UNSEEN[each['reason']]}." for each in value["unseen"]]
-    nothing = "There is no earlier state yet." if "node" in value else "No guest, copy or backup has this id."
-    return "\n".join(lines) or nothing
+    if "failure" in value:
+        lines.append(f"A disk on {value['node']} has failed: {value['failure']}.")
+    if not lines and "node" not in value:
+        raise CommandFailure("no guest, copy or backup has this id; check the VMID")
+    return "\n".join(lines) or "There is no earlier state yet."
 
 
 def place_name(place: Json) -> str:
@@ -52,12 +56,15 @@ def _notes(entry: Json) -> list[str]:
     copy, places = entry.get("copy", {}), entry["places"]
     tested = [place for place in places if "verification" in place]
     failed = [place for place in tested if place["verification"]["state"] == "failed"]
+    lacks = [
+        each for each in copy.get("lacks", "").split() if each != "snapshots" or not entry.get("in_place")
+    ]
     own = "".join(each if each.isprintable() else " " for each in entry.get("notes", "")[:_NOTES_WIDTH])
     return [
         own.strip(),
         "with memory" * bool(entry.get("memory")),
         "of an earlier guest with this id" if entry.get("earlier") else copy.get("note", ""),
-        f"lacks {copy['lacks']}" if copy.get("lacks") else "",
-        "protected" * any(place.get("protected") for place in places),
+        f"lacks {' '.join(lacks)}" if lacks else "",
+        "pinned" * any(place.get("protected") for place in places),
         f"TEST FAILED on {places_text(failed)}" if failed else "tested" * bool(tested),
     ]

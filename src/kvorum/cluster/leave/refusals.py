@@ -62,20 +62,21 @@ def _guests_refusal(leaver: Leaver) -> str:
     lines[0] += "; migrate them first" if leaver.online else "; make sure that it is off, then rescue them"
     if not leaver.online:
         replicated = {job.partition("-")[0]: target for job, target in leaver.replicas}
+        types = {vmid: GuestType.among(leaver.containers, vmid) for vmid in (*replicated, *leaver.guests)}
         lines += [
-            f"  {named([vmid], leaver.containers)} has a replica on node '{target}'; take its id from "
-            f"'pvesr copies {vmid}', and run: pvesr recover {vmid} COPY --source-is-off 1"
+            f"  {types[vmid].label(vmid)} has a replica on node '{target}'; take its id from "
+            f"'{types[vmid].timeline(vmid)}', and run: {types[vmid].go_back(vmid)} --source-is-off 1"
             for vmid, target in replicated.items()
         ]
         rest = [vmid for vmid in leaver.guests if vmid not in replicated]
         lines += [
-            f"  {named([vmid], leaver.containers)} has no usable replica; 'pvesr copies {vmid}' lists the "
-            "copies from which 'pvesr recover' can start it"
+            f"  {types[vmid].label(vmid)} has no usable replica; '{types[vmid].timeline(vmid)}' lists the "
+            "states to which it can go back"
             for vmid in rest
             if vmid in leaver.replicated
         ]
         if others := [vmid for vmid in rest if vmid not in leaver.replicated]:
-            folder = (GuestType.CONTAINER if others[0] in leaver.containers else GuestType.VM).folder
+            folder = types[others[0]].folder
             lines.append(
                 f"  {_format_guests(others, leaver)}: move each whose disks are on a shared storage (mv /etc/"
                 f"pve/nodes/{node}/{folder}/{others[0]}.conf /etc/pve/{folder}/), and restore the others "
@@ -83,7 +84,7 @@ def _guests_refusal(leaver: Leaver) -> str:
             )
     lines.append(
         f"'pvecm delnode {node} --force' deletes the guests' configurations, permissions, HA resources and "
-        "jobs; their replicas stay, and 'pvesr recover' can create these guests again"
+        "jobs; their replicas stay, and each guest's timeline can create it again"
     )
     return "\n".join(lines)
 

@@ -55,7 +55,7 @@ async def _forget(store: Store, absent: Collection[str], who: str, notes: list[s
             return False
         notes.extend(
             f"{Registry(store).label(vmid)} may have run on without its replicas, so they no longer count as "
-            f"complete or in sync; see 'pvesr copies {vmid}'"
+            f"complete or in sync; see '{Registry(store).timeline(vmid)}'"
             for vmid in vmids
         )
         return True

@@ -84,9 +84,8 @@ class Disks:
             if await kind.exists(volume) and name in await Snapshots.of(kind).snapshots(volume):
                 raise GuestError(
                     f"{self._label}: '{volume}' already has a snapshot '{name}', which the {self._type.noun} "
-                    "does not "
-                    "list; choose another name. If it is from before a failover, "
-                    f"'pvesr copies {self._vmid}' lists it, and 'pvesr delete-copy' deletes it"
+                    "does not list; choose another name. If it is from before a failover, "
+                    f"'{self._type.timeline(self._vmid)}' lists its last state, and can delete it"
                 )
 
     async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:

@@ -49,7 +49,7 @@ class VerdictRow(TypedDict):
 
 
 @method("GET", "/kvorum/cluster/protection", permission=LoggedIn(), protected=True,
-        commands=(Command("pvecm protection"),))  # fmt: skip
+        commands=(Command("pvecm protection", "vmid"),))  # fmt: skip
 async def verdicts(ctx: Context, p: VerdictQuestion) -> list[VerdictRow]:
     """Say how well each guest is protected, by the backups, replicas and HA that exist now.
     You see the guests that you may audit.

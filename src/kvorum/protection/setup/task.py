@@ -135,7 +135,7 @@ class Protecting:
                     reason = part.warnings[0].message if name == "ha" else "its replication job is disabled"
                     log.warn(f"{start}: {reason}; '--{name} 1' sets it up anyway")
                 elif part.state == "broken" and not guest.steps():  # a step of another part may mend it
-                    log.warn(f"{start} that works now; 'pvecm protection --vmid {guest.vmid}' says why")
+                    log.warn(f"{start} that works now; 'pvecm protection {guest.vmid}' says why")
                 cautions.update(each.message for each in part.warnings if part.state == "chosen")
             if not guest.steps():
                 log.line(f"{guest.label}: nothing to do")

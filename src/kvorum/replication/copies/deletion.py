@@ -118,7 +118,7 @@ class Deletion:
         if not found:
             raise ReplicationError(
                 f"the copy '{id}' of {self._manager.label(vmid)} does not exist on node "
-                f"'{self._store.node}'; 'pvesr copies {vmid}' lists the copies"
+                f"'{self._store.node}'; '{self._manager.registry.timeline(vmid)}' lists the copies"
             )
         return found[0]
 

@@ -98,7 +98,8 @@ class Inventory:
                 async with asyncio.timeout(2 * ANSWER_S), turns:
                     return (await self.survey(vmid)).summary()
             except (KvorumError, TimeoutError):
-                return f"{self._manager.label(vmid)}: its copies are unknown; see 'pvesr copies {vmid}'"
+                type = self._manager.type_of(vmid)
+                return f"{type.label(vmid)}: its copies are unknown; see '{type.timeline(vmid)}'"
 
         return await asyncio.gather(*map(summary, sorted(vmids)))
 

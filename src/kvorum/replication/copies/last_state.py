@@ -652,13 +652,13 @@ class LastStates(Keeper):
         states, home = await self.of(vmid), primary.node_of(self._manager.store, vmid)
         if states and not insist and (doubt := await self._doubt(vmid)):
             raise ReplicationError(
-                f"{doubt}, so its last state may be its last copy; see 'pvesr copies {vmid}', or add "
-                "--force 1 to remove it anyway"
+                f"{doubt}, so its last state may be its last copy; see "
+                f"'{self._manager.registry.timeline(vmid)}', or add --force 1 to remove it anyway"
             )
         if not states:
             log.warn(
                 f"node '{self._manager.store.node}' has no last state of {self._manager.label(vmid)}, so "
-                f"nothing was removed; 'pvesr copies {vmid}' lists its copies"
+                f"nothing was removed; '{self._manager.registry.timeline(vmid)}' lists its copies"
             )
         for state in states:
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")

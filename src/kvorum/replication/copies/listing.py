@@ -10,7 +10,7 @@ from kvorum.replication.copies import primary, rights
 from kvorum.replication.copies.deletion import has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.row import CopyRow, Origin, Remark
-from kvorum.replication.copies.survey import REASONS, KeptCopy, Survey
+from kvorum.replication.copies.survey import REASONS, Holding, KeptCopy, Survey
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replicas import ASIDE
@@ -66,7 +66,7 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif copy.is_outdated:
         row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
     elif origin in ("former-job", "set-aside"):
-        row |= {"remark": "neglected", "note": "no job updates it"}
+        row |= {"remark": "neglected", "note": "no job updates or deletes it"}
     elif copy.session:
         row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
         row["time"] = int(survey.now)
@@ -94,5 +94,8 @@ def _origin(survey: Survey, copy: KeptCopy) -> Origin:
 def _primary_row(survey: Survey) -> CopyRow:
     node = survey.primary
     row: CopyRow = {"kind": "primary", "node": node, "origin": "primary", "primary": True}
-    missing = survey.holdings[node].missing if node in survey.holdings else ()
-    return row | {"disks": " ".join(sorted({*survey.disks} - {*missing})), "lacks": " ".join(missing)}
+    holding = survey.holdings.get(node, Holding())
+    if holding.failure:
+        row |= {"remark": "failed", "note": holding.failure}
+    present = sorted({*survey.disks} - {*holding.missing})
+    return row | {"disks": " ".join(present), "lacks": " ".join(holding.missing)}

@@ -70,7 +70,7 @@ def absence(store: Store, vmid: int, keys: Collection[str] = ()) -> str:
     disks = f"disks ({', '.join(keys)})" if keys else "disks"
     return (
         f"{Registry(store).label(vmid)} is on node '{store.node}' without its present {disks}, which are on "
-        f"node '{node_of(store, vmid)}'; see 'pvesr copies {vmid}'"
+        f"node '{node_of(store, vmid)}'; see '{Registry(store).timeline(vmid)}'"
     )
 
 
@@ -384,7 +384,7 @@ class FailoverClaims(Claimant):
                 name=name, type=self.label, holder=last_state_id(record.vmid, record.last_state),
                 reason=f"{type.label(record.vmid)} had it as {key} before its failover, so it may have data "
                 "that was not replicated",
-                remedy=f"see 'pvesr copies {record.vmid}'; once the {type.noun} is replicated here again, "
+                remedy=f"see '{type.timeline(record.vmid)}'; once the {type.noun} is replicated here again, "
                 f"'{type.disk_command} leftovers' says how to use the volume",
             )
             for record in failover.read_chains(self._store)

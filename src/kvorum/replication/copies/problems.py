@@ -43,8 +43,8 @@ def _own_data(registry: Registry, vmid: int, node: str, reason: str) -> Problem:
         severity=Severity.WARNING,
         object=Object.guest(vmid),
         message=f"{registry.label(vmid)} may lack data that a copy on node {node} has: {REASONS[reason]}.",
-        remedy=f"Find the copy with 'pvesr copies {vmid}', and check a clone of it. "
-        "Then recover it or delete it.",
+        remedy=f"Find the copy with '{registry.timeline(vmid)}', and check a clone of it. "
+        "Then go back to it, or delete it.",
         values={"vmid": vmid, "target": node, "cause": str(reason)},
     )
 
@@ -58,6 +58,6 @@ def _in_the_way(node: str, storage: str, states: Sequence[LastState]) -> Problem
         severity=Severity.WARNING,
         object=Object.node(node),
         message=f"Storage '{storage}' on node {node} is nearly full, and has kept copies: {copies}.",
-        remedy="Delete those that you no longer need: pvesr delete-copy VMID COPY",
+        remedy="Delete those that you no longer need: qm timeline VMID --delete ID",
         values={"node": node, "storage": storage, "copies": copies},
     )

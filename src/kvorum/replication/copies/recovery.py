@@ -91,8 +91,8 @@ class Recoveries:
             f"copy '{id}' of {self._manager.label(vmid)}" if id else f"restore point of replication job {job}"
         )
         raise ReplicationError(
-            f"node '{self._store.node}' has no {wanted}; 'pvesr copies {vmid}' lists the copies and "
-            "their nodes"
+            f"node '{self._store.node}' has no {wanted}; '{self._manager.registry.timeline(vmid)}' lists "
+            "the copies and their nodes"
         )
 
     async def original(self, vmid: int, id: str) -> Original:
@@ -283,7 +283,7 @@ class Recoveries:
             log.line(f"the {before.type.noun} lacks up to {lag} of its writes on node '{source}'")
         place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
         for newer in survey.copies[:place]:
-            log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
+            log.warn(f"{newer.describe(survey.now)} has newer data, and stays in the timeline")
 
     def _lag_s(self, copy: KeptCopy, source: str) -> float | None:
         """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown.

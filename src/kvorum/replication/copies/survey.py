@@ -329,7 +329,7 @@ class Survey:
                 f"Node '{copy.node}' has volumes with the names of the {self.type.noun}'s disks, but their "
                 f"age is unknown. To use them, {self.command(copy)}"
             )
-        return "\n".join([*sentences, f"To list all copies, run: pvesr copies {self.vmid}"])
+        return "\n".join([*sentences, f"To list all copies, run: {self.type.timeline(self.vmid)}"])
 
 
 def _nodes(names: Sequence[str]) -> str:

@@ -24,7 +24,7 @@ VERIFY, NEVER = "monthly", "never"
 MB = 1_000_000
 NO_SYNC = "only a VM's disks can be written on two nodes at once"
 """Why a container's job can't be synchronous."""
-NO_BOOT_TEST = "a container's replica has no boot test; make a clone with 'pvesr clone-copy', and start that"
+NO_BOOT_TEST = "a container's replica has no boot test; clone it in its timeline, and start the clone"
 GUARDS = Guards({"local": (DISABLE,)})
 
 

@@ -272,7 +272,7 @@ def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tupl
     if needs is None:
         return Unusable.NO_DISKS, f"{label} does not exist or has no disk to replicate"
     if node == guest.node:
-        advice = f"if it lacks its disks there, 'pvesr copies {vmid}' shows how to start it from this copy"
+        advice = f"if it lacks its disks there, '{guest.type.timeline(vmid)}' can start it from this copy"
         return Unusable.NO_POINT, f"{label} itself is on the job's target, node {node} ({advice})"
     if node not in guest.online:
         return Unusable.TARGET_OFF, f"node {node} is offline"

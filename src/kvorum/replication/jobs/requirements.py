@@ -56,11 +56,8 @@ class Requirements(Participant):
         if (best := min(usable, key=lambda replica: replica.behind_s(now), default=None)) is None:
             return []
         age = "has everything" if best.loses_nothing else f"is {span(best.behind_s(now))} behind"
-        noun = best.type.noun
-        return [
-            f"the replica on node {best.node} {age}",
-            f"'pvesr copies {vmid}' lists it, and 'pvesr recover {vmid} COPY' starts the {noun} from it",
-        ]
+        remedy = f"to start the {best.type.noun} from it, run: pvesr recover {vmid} {best.job}"
+        return [f"the replica on node {best.node} {age}", remedy]
 
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
         """Raise ``ParameterError`` for drives that the guest's jobs can't replicate."""

@@ -252,7 +252,7 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         where = f"any node that answers (no answer from {unseen})" if unseen else "any node"
         raise ReplicationError(
             f"the copy '{p.copy_id}' of {Registry(ctx.store).label(p.vmid)} does not exist on {where}; "
-            f"'pvesr copies {p.vmid}' lists the copies"
+            f"'{survey.type.timeline(p.vmid)}' lists the copies"
         )
     return nodes[0]
 

@@ -101,9 +101,8 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     with contextlib.ExitStack() as stack:
         stack.enter_context(ctx.service(Sender).keeping(job, p.point))
         if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
-            raise ParameterError(
-                {"point": f"restore point '{p.point}' does not exist; see 'pvesr copies {job.vmid}'"}
-            )
+            timeline = manager.registry.timeline(job.vmid)
+            raise ParameterError({"point": f"restore point '{p.point}' does not exist; see '{timeline}'"})
         kept = stack.pop_all()
 
     async def work(log: TaskLog) -> None:

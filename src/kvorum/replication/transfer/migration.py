@@ -231,7 +231,7 @@ class ReplicaCopies(Copies):
         if is_unused:  # see ``CopyKeeper.settle``
             log.warn(
                 f"the replica of job {job.id} on node '{target}' is not used, and is set aside with its "
-                f"restore points; it takes space until you delete it (see 'pvesr copies {vmid}')"
+                f"restore points; it takes space until you delete it (see '{config.type.timeline(vmid)}')"
             )
             replica = None
         plan = across_migration(job, config, request, disks, replica, log)

@@ -340,10 +340,10 @@ class Replicas:
         job, stored = blank.job, await self.current(blank.job)
         if stored is None or (_is_same_guest(stored, blank) and not (stored.abandoned and stored.points)):
             return stored
-        if aside := await self.set_aside(job):
+        if await self.set_aside(job):
             self._warnings[job].append(
                 f"the target had restore points of another or earlier {stored.type.label(blank.vmid)}; they "
-                f"are kept as {aside} until you delete them, see 'pvesr copies {blank.vmid}'"
+                f"are kept until you delete them, see '{stored.type.timeline(blank.vmid)}'"
             )
         else:
             await self.remove(job)  # it has no restore point
@@ -411,9 +411,7 @@ class Replicas:
         point = core.find_point(replica, id) if replica is not None else None
         if replica is None or point is None:
             label = f"restore point '{id}'" if id else "restore point"
-            raise ReplicationError(
-                f"replication job {job} has no {label}; see 'pvesr copies {job.partition('-')[0]}'"
-            )
+            raise ReplicationError(f"replication job {job} has no {label}; see the guest's timeline")
         return replica, point
 
     @contextlib.contextmanager

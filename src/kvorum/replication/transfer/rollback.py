@@ -75,7 +75,7 @@ class Rollback:
         if config.template:
             raise ReplicationError(
                 f"{config.label} is a template and can't be rolled back; make a new {config.type.noun} from "
-                "the restore point with 'pvesr clone-copy'"
+                f"the restore point with '{config.type.timeline(vmid)} --clone ID'"
             )
         if config.lock and not self._has_own_lock(config):
             raise locked(vmid, config.lock)

@@ -209,7 +209,7 @@ class Sender:
                 base = await self._base(job) or await self._origin(job)
             timeline = await self._numbering.begin(job.vmid)
             if not keep_point:  # a rollback gives its own advice
-                stack.enter_context(_advising_recovery(job.vmid, self._manager.type_of(job.vmid)))
+                stack.enter_context(_advising_recovery(job, self._manager.type_of(job.vmid)))
             async with self._points.take(
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
@@ -559,13 +559,13 @@ class Sender:
 
 
 @contextlib.contextmanager
-def _advising_recovery(vmid: int, type: GuestType) -> Iterator[None]:
+def _advising_recovery(job: Job, type: GuestType) -> Iterator[None]:
     try:
         yield
     except DiskDamaged as error:
         raise DiskDamaged(
-            f"{error}; 'pvesr copies {vmid}' lists the {type.noun}'s copies, and 'pvesr recover {vmid} COPY' "
-            f"starts the {type.noun} from one"
+            f"{error}; '{type.timeline(job.vmid)}' lists the {type.noun}'s copies, and "
+            f"'pvesr recover {job.vmid} {job.id}' starts it from its replica"
         ) from error
 
 

@@ -317,8 +317,8 @@ class Receiver:
                 before, type = render_size(replica.volumes[disk.key][1]), Registry(self._store).type_of(vmid)
                 raise ReplicationError(
                     f"{type.label(vmid)}: {disk.key} has shrunk from {before} to {render_size(disk.size)}, "
-                    f"so its replica stays as it is; use that with 'pvesr recover {vmid} COPY', or accept "
-                    f"the new size with '{type.command} rescan --vmid {vmid}'"
+                    f"so its replica stays as it is; use that with 'pvesr recover {vmid} {request.job}', or "
+                    f"accept the new size with '{type.command} rescan --vmid {vmid}'"
                 )
 
     async def _admit(self, request: Request) -> None:

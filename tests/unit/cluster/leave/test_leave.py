@@ -159,7 +159,7 @@ async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_j
     certificate = store.read("nodes/n1/pve-ssl.pem")
     assert certificate is not None
     await store.write("nodes/n3/pve-ssl.pem", certificate.data)
-    with pytest.raises(Conflict, match="VM 100 has no usable replica; 'pvesr copies 100'"):
+    with pytest.raises(Conflict, match="VM 100 has no usable replica; 'qm timeline 100'"):
         await leaving.delnode(ctx, leaving.Removal(node="n3"))
     losses = str(await leaving.delnode(ctx, leaving.Removal(node="n3", force=True)))
     assert "replication job '101-0' was" in losses and "configuration of VM 100 was deleted" in losses

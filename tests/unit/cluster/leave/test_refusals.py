@@ -30,7 +30,7 @@ def test_a_running_node_with_guests_is_refused_for_both() -> None:
 def test_a_dead_nodes_replicated_guest_is_taken_over_and_only_the_others_are_moved() -> None:
     dead = Leaver("n3", False, ("100", "101"), replicas=(("100-0", "n2"),))
     (refusal,) = removal_refusals(cluster(3), dead, "n1")
-    assert "on node 'n2'" in refusal and "pvesr recover 100 COPY --source-is-off 1" in refusal
+    assert "on node 'n2'" in refusal and "qm timeline 100 --go-back ID --source-is-off 1" in refusal
     assert "101.conf" in refusal and "100.conf" not in refusal
     assert "--force' deletes the guests' configurations" in refusal and "their replicas stay" in refusal
 
