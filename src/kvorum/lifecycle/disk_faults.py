@@ -1,4 +1,4 @@
-"""Finds missing and damaged local disks, around a start and before a stopped guest is replicated."""
+"""Finds missing and damaged local disks, around a start and before a stopped guest is read."""
 
 from __future__ import annotations
 
@@ -15,10 +15,12 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Gate
+from kvorum.interface import TaskLog
 from kvorum.lifecycle import disk_probe
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
 from kvorum.storage.host.own_thread import in_own_thread
+from kvorum.storage.images.cut_off import is_cut_off
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.opened import OpenVolume
 from kvorum.vm.machine.starter import QemuStarter
@@ -84,13 +86,18 @@ async def check_replicated(
             reason = str(error).rstrip(".") or f"storage '{volume.storage}' does not answer"
             failure = StorageFailed(f"{config.label}: {key}: {reason}{_advice(gate, config.vmid)}")
             raise failure.with_cause(error.cause if isinstance(error, KvorumError) else None) from error
-        if size is not None and size < (before := disks[key].size_bytes or 0) and await was_larger(key, size):
+        if size is not None and is_short(key, disks[key], size) and await was_larger(key, size):
             fault = (
-                f"has shrunk from {render_size(before)} to {render_size(size)}; "
+                f"has shrunk from {render_size(disks[key].size_bytes or 0)} to {render_size(size)}; "
                 f"'{config.type.command} rescan --vmid {config.vmid}' accepts that"
             )
         if fault:
             raise await _damaged(gate, starter, config, f"{key}: volume '{volume}' {fault}")
+
+
+def is_short(key: str, disk: Disk, size: int) -> bool:
+    """Returns whether a volume is smaller than it should be. swtpm shortens its file by itself."""
+    return size < (disk.size_bytes or 0) and (key != "tpmstate0" or size == 0)
 
 
 async def _glance(storages: Storages, volume: VolumeId) -> tuple[str, int | None]:
@@ -108,7 +115,7 @@ async def _read_fault(opened: OpenVolume) -> str:
     if error := await in_own_thread(partial(disk_probe.read_error, opened.path)):
         return f"can't be read ({error})"
     with contextlib.suppress(OSError):
-        if opened.format == "qcow2" and await in_own_thread(partial(disk_probe.is_cut_off, opened.path)):
+        if opened.format == "qcow2" and await in_own_thread(partial(is_cut_off, opened.path)):
             return "is damaged (the image has lost its end)"
     return ""
 
@@ -132,6 +139,13 @@ async def check_before_replication(
     """
     if damage := await _damage(storages, local_volumes(storages, disks)):
         raise DiskDamaged(f"{config.label}: {damage}, so no restore point was made")
+
+
+async def warn_before_backup(storages: Storages, disks: Mapping[str, Disk], log: TaskLog) -> None:
+    """Warn if a local disk of a stopped guest is damaged. The backup still saves what can be read."""
+    with contextlib.suppress(KvorumError, OSError):  # the backup says more
+        if damage := await _damage(storages, local_volumes(storages, disks)):
+            log.warn(f"{damage}, so this backup may lack data; pin an earlier one")
 
 
 def _is_out_of_space(error: KvorumError) -> bool:

@@ -10,16 +10,12 @@ import io
 import mmap
 import os
 import secrets
-import struct
 from pathlib import Path
 
 HANG_S = 120.0
 """A device that leaves a read unanswered for so long has failed. Linux then warns of a hung task."""
 _BLOCK = 4096
 _DEVICE_ERRORS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.ENODATA, errno.EUCLEAN, errno.EBADMSG)
-_QCOW2_HEADER = struct.Struct(">4s32xIQ")
-"""The magic, and the length and the offset of the L1 table (QEMU's docs/interop/qcow2)."""
-_L1_OFFSET_BITS, _MAX_L1_ENTRIES = (1 << 56) - (1 << 9), 4 << 20
 
 
 def read_error(path: Path) -> str:
@@ -50,18 +46,3 @@ def length(path: Path) -> int:
     """Returns the size of a file or a device in bytes. Raises ``OSError``."""
     with io.FileIO(path) as file:
         return file.seek(0, os.SEEK_END)
-
-
-def is_cut_off(path: Path) -> bool:
-    """Returns whether a qcow2 image has tables beyond its end, which QEMU reads as zeroes.
-
-    A power cut can't cause that, because QEMU flushes a table before it links it. Raises ``OSError``.
-    """
-    with path.open("rb") as file:
-        magic, entries, offset = _QCOW2_HEADER.unpack(file.read(_QCOW2_HEADER.size).ljust(_QCOW2_HEADER.size))
-        if magic != b"QFI\xfb" or not 0 < entries <= _MAX_L1_ENTRIES:
-            return False
-        if offset + 8 * entries > file.seek(0, os.SEEK_END):
-            return True
-        table = struct.unpack(f">{entries}Q", os.pread(file.fileno(), 8 * entries, offset))
-        return bool(max(entry & _L1_OFFSET_BITS for entry in table) >= file.seek(0, os.SEEK_END))

@@ -171,17 +171,6 @@ async def test_a_wrong_size_in_the_configuration_is_no_damage(three_nodes: Three
     await power(cluster, "start")
 
 
-async def test_a_qcow2_image_that_has_lost_its_end_is_damaged(three_nodes: ThreeNodes) -> None:
-    cluster = three_nodes
-    await cluster.create(100, scsi0="local:0.01,format=qcow2", start=1)
-    await cluster.write(100, 7)
-    await cluster.replicate(100, "n2")
-    await power(cluster, "stop")
-    os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 256 << 10)
-    with pytest.raises(TaskFailed, match="has lost its end"):
-        await power(cluster, "start")
-
-
 def write_until_error(file: Path) -> None:
     with contextlib.suppress(OSError), file.open("ab", buffering=0) as opened:
         while True:

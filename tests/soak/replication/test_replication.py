@@ -159,3 +159,23 @@ def test_a_guest_migrates_to_the_target_of_a_job_that_runs_every_second(
     cluster.until("n1", f"! grep -q {job} /etc/pve/replication.cfg")
     path = cluster.run_ok("n1", "pvesm", "path", volume).strip()
     assert "failed" not in cluster.run_ok("n1", "qemu-io", "-r", "-U", "-c", "read -P 7 8M 8M", path)
+
+
+def test_a_guest_with_debians_tpm_starts_again_and_moves_to_its_replica(
+    cluster: Cluster, guest: GuestFactory
+) -> None:
+    vmid = str(guest("n1", "--scsi0", "local:0.01", "--tpmstate0", "local:1,version=v2.0"))
+    job = f"{vmid}-0"
+    cluster.run_ok("n1", "pvesr", "create-local-job", job, "n2", "--schedule", "2037-1-1", "--points", "3")
+    for _ in range(2):
+        for command in (
+            ("pvesr", "run", job),
+            ("qm", "start", vmid),
+            ("pvesr", "run", job),
+            ("qm", "stop", vmid),
+        ):
+            cluster.run_ok("n1", *command)
+    cluster.run_ok("n1", "pvesr", "recover", vmid, job)
+    assert cluster.run_ok("n2", "qm", "listsnapshot", vmid).count("replica-") >= 2
+    for command in (("pvesr", "run", job), ("qm", "stop", vmid), ("qm", "start", vmid)):
+        cluster.run_ok("n2", *command)

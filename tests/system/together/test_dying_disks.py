@@ -95,3 +95,39 @@ async def test_a_guest_whose_disk_has_shrunk_fails_over_at_its_start(three_nodes
     await cluster.call("POST", "/cluster/ha/resources", {"sid": "vm:100", "max_restart": 0})
     await until(lambda: cluster.runs_on(100) == "n2")
     assert cluster.read(100) == 7
+
+
+async def test_a_qcow2_image_without_its_last_data_never_reaches_the_replica(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2", start=1)
+    await cluster.write(100, 7)
+    await power(cluster, "stop")
+    await cluster.replicate(100, "n2")
+    image = cluster.image("n1", cluster.config(100).disks["scsi0"].volume)
+    os.truncate(image, 320 << 10)  # the header and the tables stay
+    for operation in (cluster.run_replication, lambda _: power(cluster, "start")):
+        with pytest.raises(TaskFailed, match=f"has lost its end.*pvesr recover 100 {JOB}"):
+            await operation(100)
+    backup = await cluster.wait(
+        await cluster.call("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    )
+    assert "WARN: scsi0: volume" in backup.log and "has lost its end" in backup.log
+    await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
+    assert (cluster.runs_on(100), cluster.read(100)) == ("n2", 7)
+
+
+async def test_the_file_that_a_tpm_has_shortened_is_no_damage(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01", tpmstate0="local:1,version=v2.0")
+    await cluster.replicate(100, "n2")
+    state = cluster.image("n1", cluster.config(100).disks["tpmstate0"].volume)
+    for _ in range(2):
+        await power(cluster, "start")
+        await cluster.run_replication(100)
+        await power(cluster, "stop")
+        os.truncate(state, min(state.stat().st_size, 64 << 10))  # as Debian 13's swtpm does by itself
+    os.truncate(state, 0)
+    with pytest.raises(TaskFailed, match=r"tpmstate0: .* has shrunk"):
+        await power(cluster, "start")
+    await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
+    assert cluster.runs_on(100) == "n2"

@@ -389,8 +389,10 @@ class PointsInTime(Participant):
                     await self._begin_mounted(active, attachment, disks, task_log)
             else:
                 self._check_at_rest(active.point.config)
-                if active.layer == running.REPLICATION:  # a backup may still save what can be read
+                if active.layer == running.REPLICATION:
                     await disk_faults.check_before_replication(self._storages, active.point.config, disks)
+                else:
+                    await disk_faults.warn_before_backup(self._storages, disks, task_log)
                 await self._track(active, None, disks)
                 await self._serve(active, disks)
             await self._describe(active)

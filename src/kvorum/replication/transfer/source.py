@@ -30,6 +30,7 @@ from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.config.references import foreign_message, volume_references
 from kvorum.guests.gate import Kind
 from kvorum.interface import Peers, TaskLog
+from kvorum.lifecycle.disk_faults import is_short
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, Interrupted, PointDisk, PointInTime, PointsInTime
 from kvorum.operations.rate import RateLimiter
@@ -434,7 +435,7 @@ class Sender:
             compares = not point.disks[key].incremental
             disk = Disk(
                 key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares,
-                is_short=size < (config.disks[key].size_bytes or 0),
+                is_short=is_short(key, config.disks[key], size),
             )  # fmt: skip
             requested.append(disk)
         node = self._manager.store.node
