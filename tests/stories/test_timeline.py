@@ -59,6 +59,26 @@ async def test_a_running_guest_with_ha_and_a_replica_goes_back_to_each_kind(thre
     assert "so are its snapshots (1)" in text
 
 
+async def test_going_back_displaces_no_restore_point_and_names_the_way_back(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 3})
+    for byte in (1, 2):
+        await nodes.write(100, byte)
+        await nodes.run_replication(100)
+    await nodes.write(100, 3)
+    before = [entry["id"] for entry in (await nodes.call("GET", PATH))["entries"]]
+    back = {"point": before[1], "shutdown": 1, "start": 1}
+    task = await nodes.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", back)
+    timeline = await nodes.call("GET", PATH)
+    assert {*before} <= {entry["id"] for entry in timeline["entries"]} and nodes.read(100) == 1
+    (undo,) = (entry["id"] for entry in timeline["entries"] if entry["copy"].get("remark") == "undo")
+    assert f"go back to {undo}" in task.log
+    await nodes.run(*plan(timeline, "go-back", {"vmid": "100", "go-back": undo}, runs=True).calls[0])
+    assert nodes.read(100) == 3
+
+
 async def test_a_running_guest_goes_back_to_a_last_state_on_another_node(three_nodes: ThreeNodes) -> None:
     nodes = three_nodes
     await nodes.create(100, scsi0=LOCAL)

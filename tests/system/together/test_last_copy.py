@@ -127,7 +127,7 @@ async def test_an_older_restore_point_leaves_the_newer_copies_and_the_unreplicat
     assert oldest["lacks"] == "scsi1"
     task = await recover(three_nodes, oldest, **OFF)
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n2", 7)
-    assert "on node 'n3', which is" in task.log and "has newer data, and stays" in task.log
+    assert "on node 'n3', which is" in task.log and "newer data stays" in task.log
     record = failover.read(three_nodes.store, 100)
     assert record is not None and record.lost_s > 0
     await reconcile(three_nodes)
@@ -211,7 +211,7 @@ async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_s
     with pytest.raises(KvorumError, match=r"(?s)Node 'n2' has the VM's disks.*the last state on node 'n1'"):
         await power(three_nodes, "start")
     _, state = await copies(three_nodes, ("disks", "n2"), ("last-state", "n1"))
-    assert "on node 'n2' has newer data, and stays" in (await recover(three_nodes, state)).log
+    assert "timeline: the set of disks on node 'n2'" in (await recover(three_nodes, state)).log
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
     await copies(three_nodes, ("last-state", "n2"))
 

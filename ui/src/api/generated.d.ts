@@ -2216,7 +2216,7 @@ export interface Answers {
       disks?: string;
       lacks?: string;
       note?: string;
-      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed";
+      remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed" | "undo";
       job?: string;
       origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
       primary?: 0 | 1;
@@ -2274,7 +2274,7 @@ export interface Answers {
           disks?: string;
           lacks?: string;
           note?: string;
-          remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed";
+          remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed" | "undo";
           job?: string;
           origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
           primary?: 0 | 1;

@@ -164,6 +164,7 @@ export const deProtection: ProtectionText = {
         "Die Kopie entstand vor einem Failover, einer Wiederherstellung oder einem Wechsel der Disks.",
       foreign: "Die Kopie gehört zu einer früheren VM mit dieser ID.",
       orphaned: "Die VM gibt es nicht mehr.",
+      undo: "Die Disks vor dem Zurückgehen. Sie bleiben einen Tag.",
       extra: "Der nächste Lauf ersetzt diese Kopie.",
       "in-sync":
         "Das Replikat ist synchron. Nur ein Klon verwendet stattdessen den letzten Wiederherstellungspunkt.",

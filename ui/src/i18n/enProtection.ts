@@ -160,6 +160,7 @@ export const enProtection = {
       outdated: "The copy is from before a failover, a restore or a change of disks.",
       foreign: "The copy belongs to an earlier VM with this ID.",
       orphaned: "The VM no longer exists.",
+      undo: "The disks before going back. They stay for a day.",
       extra: "The next run replaces this copy.",
       "in-sync": "The replica is in sync. Only a clone uses its last restore point instead.",
       ahead: "The replica was in sync. It is unknown how long after this time.",

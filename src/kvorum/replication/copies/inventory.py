@@ -183,6 +183,7 @@ class Inventory:
                 session=session if point is replica.newest else "",
                 base=base.id if base and point is replica.newest else "",
                 is_ahead=point.id == point.session and not sync.until,
+                undoes_rollback=point.undoes_rollback(time.time()),
             )
             for point, size in zip(replica.points, space(replica).values(), strict=True)
         ]  # fmt: skip

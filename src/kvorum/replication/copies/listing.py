@@ -63,6 +63,8 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
         row |= {"remark": cast(Remark, copy.reason), "note": f"kept, because {REASONS[copy.reason]}"}
     elif copy.is_spare:
         row |= {"remark": "spare", "note": "has no data of its own, and goes when this node has a replica"}
+    elif copy.undoes_rollback:
+        row |= {"remark": "undo", "note": "the disks before going back; kept for a day"}
     elif copy.is_outdated:
         row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
     elif origin in ("former-job", "set-aside"):

@@ -283,7 +283,7 @@ class Recoveries:
             log.line(f"the {before.type.noun} lacks up to {lag} of its writes on node '{source}'")
         place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
         for newer in survey.copies[:place]:
-            log.warn(f"{newer.describe(survey.now)} has newer data, and stays in the timeline")
+            log.warn(f"newer data stays in the timeline: {newer.describe(survey.now)}")
 
     def _lag_s(self, copy: KeptCopy, source: str) -> float | None:
         """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown.

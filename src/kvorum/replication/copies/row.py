@@ -7,7 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 Origin = Literal["primary", "job", "former-job", "set-aside", "failover", "left"]
 Remark = Literal[
     "present", "foreign", "orphaned", "outdated", "neglected", "in-sync", "extra",
-    "ahead", "spare", "doubted", "differs", "undone", "failed",
+    "ahead", "spare", "doubted", "differs", "undone", "failed", "undo",
 ]  # fmt: skip
 
 

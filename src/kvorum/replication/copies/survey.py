@@ -83,6 +83,7 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     """The ``Reason`` of a last state."""
     is_spare: bool = False
     """Whether a last state has nothing of its own, and goes when its node has a replica again."""
+    undoes_rollback: bool = False
 
     @property
     def storages(self) -> frozenset[str]:

@@ -243,16 +243,15 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
     An extra point displaces only extra points. So a stop never displaces the point that the user wants to
-    roll back to.
+    roll back to. Nor does a point that undoes a rollback, which stays for ``UNDO_S``.
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
-    regular = [each for each in points if not each.extra]
-    newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
-    retained = tuple(
-        each for each in points if each in newest or each.id in held or each.undoes_rollback(point.at)
-    )
+    undoing = [each for each in points if each.undoes_rollback(point.at)]
+    regular = [each for each in points if not each.extra and each not in undoing]
+    newest = regular[-max(1, keep) :] if points[-1] in regular else [*regular, points[-1]]
+    retained = tuple(each for each in points if each in newest or each in undoing or each.id in held)
     session = "" if point.session else replica.session
     return msgspec.structs.replace(
         replica,

@@ -105,10 +105,11 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, log)
-        log.line(result(f"the disks of {config.label} are rolled back to restore point {id}"))
+        done = f"the disks of {config.label} are rolled back to restore point {id}"
+        log.line(result(f"{done}; to undo that, go back to {saved}"))
         # Replicate at once, so that a failover would use the restored disks.
         try:
-            await self._sender.run(job, log, keep_point=saved)
+            await self._sender.run(job, log, keep_point=saved, extra=True)
         except KvorumError as error:
             log.warn(
                 f"the rolled-back disks could not be replicated: {error}; until the job's next run, the "
