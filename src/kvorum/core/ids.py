@@ -41,7 +41,7 @@ def storage_name(text: str) -> str:
     if not _STORAGE.fullmatch(text):
         raise ValueError(
             f"'{text}' is not a storage name; start with a letter, then use letters, digits, '-', '_', "
-            "'.', and end with a letter or digit"
+            "'.', and end with another letter or digit"
         )
     return text
 

@@ -71,6 +71,7 @@ def _unavailable(storage: str, reason: str) -> Problem:
         severity=Severity.ERROR,
         object=Object.storage(storage),
         message=f"Storage '{storage}' can't be used: {reason}.",
-        remedy=f"Check the storage's disk, server and settings, or run 'pvesm set {storage} --disable 1'.",
+        remedy="Check the storage's disk, server and settings, or run "
+        f"'pvesm set {storage} --disable 1' if no node needs it.",
         values={"storage": storage, "reason": reason},
     )

@@ -174,8 +174,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         mount_point = _mount_point(self.entry)
         if mount_point is not None and not mount_point.is_mount():
             raise StorageError(
-                f"unable to activate storage '{self.id}': '{mount_point}' is not mounted; "
-                "mount it on this node"
+                f"unable to activate storage '{self.id}': '{mount_point}' is not mounted; mount it"
             ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
         may_create = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
         try:
