@@ -120,7 +120,8 @@ def test_a_firewall_that_drops_everything_resets_no_node_and_guests_still_migrat
             assert [ha.run_ok(node, "sh", "-c", links) for node in NODES] == ["4\n"] * 3
             time.sleep(1)
         codes = {row["code"] for row in json.loads(ha.run_ok("n1", "pvenode", "problems", *JSON))}
-        assert not {code for code in codes if re.search("port|heartbeat|link|firewall|datagram", code)}
+        faults = {code for code in codes if re.search("port|heartbeat|link|firewall|datagram", code)}
+        assert not faults, ha.run_ok("n1", "pvecm", "link", "status")
         assert [resets(ha, node) for node in NODES] == before
 
 

@@ -245,7 +245,7 @@ async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_
     await until(lambda: not cluster["n1"].service(GuestManager).gate.busy(100))
 
     for _ in range(2):  # the first refusal must not delete the old snapshot
-        with pytest.raises(KvorumError, match="pvesr delete-copy"):
+        with pytest.raises(KvorumError, match="'qm timeline 100' lists its last state"):
             await cluster.run(*snapshot)
     await cluster["n1"].service(LastStates).remove(100, DaemonLog())
     await cluster.run(*snapshot)
