@@ -31,10 +31,7 @@ def is_cut_off(path: Path) -> bool:
             l1 = [entry & _OFFSET for entry in image.table(image.l1_offset, 8 * image.l1_entries)]
             if max(l1, default=0) >= image.end():
                 return True
-            if not image.has_refcounts_beyond_end():
-                return False
-            # The end is read last, because a guest may be running.
-            return max(image.data_offsets(l1), default=0) >= image.end()
+            return image.has_refcounts_beyond_end() and any(map(image.has_data_beyond_end, filter(None, l1)))
         except EOFError:
             return True
 
@@ -64,7 +61,7 @@ class _Image:
         return os.pread(self._descriptor, length, offset).ljust(length, b"\0") if length else b""
 
     def table(self, offset: int, length: int) -> tuple[int, ...]:
-        return struct.unpack(f">{length // 8}Q", self._read(offset, length))
+        return _entries(self._read(offset, length))
 
     def has_refcounts_beyond_end(self) -> bool:
         """May also count the file's last few clusters, if a refcount has less than a byte."""
@@ -75,13 +72,22 @@ class _Image:
         counts = self._read(own & ~(cluster - 1), cluster) if own else b""
         return any(later) or any(counts[(first << self._refcount_order) // 8 :])
 
-    def data_offsets(self, l1: list[int]) -> Iterator[int]:
-        """Yields the offset of each cluster with data of the guest's present state."""
-        compressed_offset = (1 << (62 - (self._bits - 8))) - 1
-        for offset in filter(None, l1):
-            l2 = self.table(offset, 1 << self._bits)
-            for place in range(0, len(l2), 1 + self._is_extended):
-                if (entry := l2[place]) & _COMPRESSED:
-                    yield entry & compressed_offset
-                elif l2[place + 1] & _HAS_SUBCLUSTERS if self._is_extended else not entry & _ZERO:
-                    yield entry & _OFFSET
+    def has_data_beyond_end(self, l2_offset: int) -> bool:
+        data = self._read(l2_offset, 1 << self._bits)
+        end = self.end()  # only now, because a guest may be running
+        without_flags = bytearray(data)
+        without_flags[::8] = bytes(len(data) // 8)
+        if max(_entries(without_flags)) < end:  # the quick answer for nearly all tables
+            return False
+        return max(self._data_offsets(_entries(data)), default=0) >= end
+
+    def _data_offsets(self, l2: tuple[int, ...]) -> Iterator[int]:
+        for place in range(0, len(l2), 1 + self._is_extended):
+            if (entry := l2[place]) & _COMPRESSED:
+                yield entry & ((1 << (62 - (self._bits - 8))) - 1)
+            elif l2[place + 1] & _HAS_SUBCLUSTERS if self._is_extended else not entry & _ZERO:
+                yield entry & _OFFSET
+
+
+def _entries(table: bytes | bytearray) -> tuple[int, ...]:
+    return struct.unpack(f">{len(table) // 8}Q", table)
