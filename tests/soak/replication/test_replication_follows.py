@@ -76,7 +76,8 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", {"point": scheduled})
     assert cluster.read(100) == 1
     await until(lambda: state(cluster).loses_nothing)
-    undo = {"point": point_ids(cluster)[0]}
+    assert point_ids(cluster)[0] == scheduled, "a rollback displaces no point"
+    undo = {"point": point_ids(cluster)[1]}
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", undo)
     assert cluster.read(100) == 3, "the run after a rollback leaves the point that undoes it"
     await until(lambda: state(cluster).loses_nothing)
