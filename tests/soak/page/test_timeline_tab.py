@@ -61,7 +61,9 @@ def test_a_stopped_vm_can_stay_on_its_node_and_be_rolled_back(page: Page, server
 
 def test_a_vm_with_a_failed_disk_goes_to_its_replica_without_a_shutdown(page: Page, server: Any) -> None:
     add_copies(server, 100, "pve2")
-    server.world.copies[100].append({"kind": "primary", "node": "pve", "primary": 1, "remark": "failed"})
+    server.world.copies[100].append(
+        {"kind": "primary", "node": "pve", "remark": "failed", "note": "I/O error"}
+    )
     visit(page, "100/timeline")
     act(rows_of(page).first, "Go back")
     press(page, "Start on pve2")

@@ -9,6 +9,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.registry import config_path
+from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.storages import StorageVolumes
@@ -185,4 +186,7 @@ async def test_a_forgotten_size_leaves_no_old_data_behind_a_smaller_snapshot(
     image, copy = cluster.image("n2", cluster.config(100).disks["scsi0"].volume), cluster.root / "raw"
     await tool("qemu-img", "convert", "-O", "raw", image, copy)
     assert (copy.stat().st_size, copy.read_bytes()[100 * BLOCK]) == (8 * MIB, 0)
+    snapshots = tree.snapshots(cluster.config(100)).values()
+    (undo,) = (each.name for each in snapshots if each.description.strip() == UNDO_NOTE)
+    await guest.run("DELETE", f"snapshot/{undo}")
     await guest.check()
