@@ -20,7 +20,6 @@ from kvorum.lifecycle import disk_probe
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
 from kvorum.storage.host.own_thread import in_own_thread
-from kvorum.storage.images.cut_off import is_cut_off
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.opened import OpenVolume
 from kvorum.vm.machine.starter import QemuStarter
@@ -112,6 +111,8 @@ async def _glance(storages: Storages, volume: VolumeId) -> tuple[str, int | None
 
 
 async def _read_fault(opened: OpenVolume) -> str:
+    from kvorum.storage.images.cut_off import is_cut_off  # a node without guests does not need it
+
     if error := await in_own_thread(partial(disk_probe.read_error, opened.path)):
         return f"can't be read ({error})"
     with contextlib.suppress(OSError):

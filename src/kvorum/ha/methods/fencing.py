@@ -290,5 +290,5 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
     if statuses and not has_majority((await present_shape(ctx.store))[0], without={p.node}):
         ctx.warnings.append(
             "HA starts no guest, because the online nodes have no majority of all votes; take a guest out "
-            "of HA with 'ha-manager remove', and start it from its timeline (qm timeline VMID)"
+            "of HA with 'ha-manager remove', and start it from its timeline"
         )

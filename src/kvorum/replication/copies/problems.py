@@ -58,6 +58,6 @@ def _in_the_way(node: str, storage: str, states: Sequence[LastState]) -> Problem
         severity=Severity.WARNING,
         object=Object.node(node),
         message=f"Storage '{storage}' on node {node} is nearly full, and has kept copies: {copies}.",
-        remedy="Delete those that you no longer need: qm timeline VMID --delete ID",
+        remedy="Delete those that you no longer need in each guest's timeline.",
         values={"node": node, "storage": storage, "copies": copies},
     )
