@@ -432,10 +432,12 @@ class Sender:
             assert volume is not None
             id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
             stamp = await stamp_of(self._storages.of(volume), volume)
-            compares = not point.disks[key].incremental
+            compares, present = not point.disks[key].incremental, size
+            if is_short(key, config.disks[key], size):  # ``size`` may be that of an older snapshot
+                present = await asyncio.to_thread(size_of, point.disks[key])
             disk = Disk(
                 key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares,
-                is_short=is_short(key, config.disks[key], size),
+                is_short=is_short(key, config.disks[key], present),
             )  # fmt: skip
             requested.append(disk)
         node = self._manager.store.node
