@@ -29,6 +29,7 @@ from kvorum.backup.restore_test import boot, isolation
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import config_path
@@ -39,6 +40,7 @@ from kvorum.lifecycle.vm import runner as vm_runner
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
 from kvorum.operations.snapshots import memory, quiesce
 from kvorum.replication.copies import failover, primary
+from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 from kvorum.replication.jobs.config import jobs
 from kvorum.store import Rename
 from kvorum.tasks import TaskRunner
@@ -465,6 +467,13 @@ async def roll_back_to_point(guest: Guest) -> None:
     await guest.call("POST", "/kvorum/nodes/NODE/replication/100-0/rollback", point=point["point"])
 
 
+async def make_template(guest: Guest) -> None:
+    for snapshot in tree.snapshots(guest.config).values():
+        if snapshot.description.strip() == UNDO_NOTE:  # the migration has made it of a restore point
+            await guest.call("DELETE", f"snapshot/{snapshot.name}")
+    await guest.call("POST", "template")
+
+
 async def take_over(guest: Guest) -> None:
     await guest.replicate()
     target = guest.other
@@ -584,7 +593,7 @@ WAYS = [
     Way(by(USER, K.TAKE_OVER), "stopped", take_over, Is.REPLICATED),
     Way(by(RECOVERY, K.TAKE_OVER), "stopped", fail_over, Is.REPLICATED),
     Way(by(USER, K.CHANGE_IMAGE), "stopped", update_image),
-    Way(by(USER, K.TEMPLATE), "stopped", api("POST", "template")),
+    Way(by(USER, K.TEMPLATE), "stopped", make_template),
     Way(by(USER, K.DESTROY), "stopped", api("DELETE", "")),
 ]
 """The ways run in this order, on one guest."""
