@@ -59,6 +59,15 @@ def test_clusters_that_a_power_cut_has_leaked_are_no_damage(tmp_path: Path) -> N
     assert not is_cut_off(path)
 
 
+def test_an_unclosed_image_with_lazy_refcounts_may_lack_unflushed_data(tmp_path: Path) -> None:
+    path = image(tmp_path / "disk.qcow2", "lazy_refcounts=on")
+    run("qemu-io", "-c", "write 20M 128k", "-c", "sigraise 9", path)
+    data = bytearray(path.read_bytes())
+    assert data[79] & 1
+    path.write_bytes(data[: 6 * CLUSTER])
+    assert not is_cut_off(path)
+
+
 def test_an_end_without_the_guests_data_may_be_missing(tmp_path: Path) -> None:
     path = image(tmp_path / "disk.qcow2")
     assert not run("qemu-io", "-c", "write -z 41024k 64k", path)

@@ -3,7 +3,8 @@
 ``qemu-img check`` finds that too, but reads all tables, which are 128 MiB for each TiB. Here the refcounts
 say first whether any cluster beyond the end is allocated. A power cut can leave such clusters, so the tables
 then decide whether the guest has data there. It can't leave an entry for them, because QEMU flushes a cluster
-before it links it. The format is that of QEMU's docs/interop/qcow2.
+before it links it. With ``cache=unsafe`` it can, but then the guest has really lost data. With lazy refcounts
+QEMU does not flush, so an image that it has not closed is not judged.
 """
 
 from __future__ import annotations
@@ -13,22 +14,23 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from kvorum.storage.images.qcow2 import MAGIC
+from kvorum.storage.images.delegations import open_to_read
+from kvorum.storage.images.qcow2 import OFFSET, Fields, fields
 
-_HEADER = struct.Struct(">4sI12xI12xIQQI12xQ16xI")
-_OFFSET = (1 << 56) - (1 << 9)
-_COMPRESSED, _ZERO, _EXTENDED_L2, _HAS_SUBCLUSTERS = 1 << 62, 1, 1 << 4, (1 << 32) - 1
+_DIRTY, _EXTENDED_L2 = 1, 1 << 4
+_COMPRESSED, _ZERO, _HAS_SUBCLUSTERS = 1 << 62, 1, (1 << 32) - 1
 _MAX_TABLE_BYTES = 32 << 20
 
 
 def is_cut_off(path: Path) -> bool:
     """Returns whether an image's tables or present data lie beyond its end. Blocks. Raises ``OSError``."""
-    with path.open("rb") as file:
-        image = _Image(file.fileno())
-        if not image.is_valid:
-            return False  # QEMU refuses it
+    with open_to_read(path) as file:
+        head = fields(file)
+        if head is None or not _is_valid(head) or head.incompatible_features & _DIRTY:
+            return False
+        image = _Image(file.fileno(), head)
         try:
-            l1 = [entry & _OFFSET for entry in image.table(image.l1_offset, 8 * image.l1_entries)]
+            l1 = [entry & OFFSET for entry in image.table(head.l1_offset, 8 * head.l1_entries)]
             if max(l1, default=0) >= image.end():
                 return True
             return image.has_refcounts_beyond_end() and any(map(image.has_data_beyond_end, filter(None, l1)))
@@ -36,20 +38,19 @@ def is_cut_off(path: Path) -> bool:
             return True
 
 
+def _is_valid(head: Fields) -> bool:
+    """QEMU refuses any other image by itself."""
+    return (
+        9 <= head.cluster_bits <= 21
+        and head.refcount_order <= 6
+        and max(8 * head.l1_entries, head.refcounts_clusters << head.cluster_bits) <= _MAX_TABLE_BYTES
+    )
+
+
 class _Image:
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-        fields = _HEADER.unpack(os.pread(descriptor, _HEADER.size, 0).ljust(_HEADER.size, b"\0"))
-        magic, version, self._bits, self.l1_entries, self.l1_offset = fields[:5]
-        self._refcounts_offset, self._refcounts_clusters = fields[5:7]
-        features, self._refcount_order = fields[7:] if version >= 3 else (0, 4)
-        self._is_extended = bool(features & _EXTENDED_L2)
-        self.is_valid = (
-            magic == MAGIC
-            and 9 <= self._bits <= 21
-            and self._refcount_order <= 6
-            and max(8 * self.l1_entries, self._refcounts_clusters << self._bits) <= _MAX_TABLE_BYTES
-        )
+    def __init__(self, descriptor: int, head: Fields) -> None:
+        self._descriptor, self._head, self._bits = descriptor, head, head.cluster_bits
+        self._is_extended = bool(head.incompatible_features & _EXTENDED_L2)
 
     def end(self) -> int:
         return os.lseek(self._descriptor, 0, os.SEEK_END)
@@ -66,11 +67,11 @@ class _Image:
     def has_refcounts_beyond_end(self) -> bool:
         """May also count the file's last few clusters, if a refcount has less than a byte."""
         cluster = 1 << self._bits
-        blocks = self.table(self._refcounts_offset, self._refcounts_clusters * cluster)
-        number, first = divmod(-(-self.end() // cluster), 8 * cluster >> self._refcount_order)
+        blocks = self.table(self._head.refcounts_offset, self._head.refcounts_clusters * cluster)
+        number, first = divmod(-(-self.end() // cluster), 8 * cluster >> self._head.refcount_order)
         own, *later = blocks[number:] or (0,)
         counts = self._read(own & ~(cluster - 1), cluster) if own else b""
-        return any(later) or any(counts[(first << self._refcount_order) // 8 :])
+        return any(later) or any(counts[(first << self._head.refcount_order) // 8 :])
 
     def has_data_beyond_end(self, l2_offset: int) -> bool:
         data = self._read(l2_offset, 1 << self._bits)
@@ -86,7 +87,7 @@ class _Image:
             if (entry := l2[place]) & _COMPRESSED:
                 yield entry & ((1 << (62 - (self._bits - 8))) - 1)
             elif l2[place + 1] & _HAS_SUBCLUSTERS if self._is_extended else not entry & _ZERO:
-                yield entry & _OFFSET
+                yield entry & OFFSET
 
 
 def _entries(table: bytes | bytearray) -> tuple[int, ...]:

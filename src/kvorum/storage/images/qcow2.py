@@ -1,7 +1,6 @@
 """Reads a qcow2 image's header. Running qemu-img each time would be too slow.
 
-According to QEMU's docs/interop/qcow2.txt, the header has the magic number at byte 0 and the virtual size at
-byte 24. The offset of the backing file's name is at byte 8, and the name's length is at byte 16.
+The format is that of QEMU's docs/interop/qcow2.
 """
 
 from __future__ import annotations
@@ -10,16 +9,16 @@ import os
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from kvorum.storage.images.delegations import open_to_read
 
 MAGIC = b"QFI\xfb"
 _MAX_NAME_BYTES = 1023
-_HEADER = struct.Struct(">4sI16xQ4xIQ24xQ20xI")
-"""Magic number, version, virtual size, length and offset of the L1 table, incompatible features, length."""
+_FIELDS, _VERSION_2_BYTES = struct.Struct(">4xIQIIQ4xIQQI12xQ16xII"), 72
 _HAS_DATA_FILE, _DATA_FILE_EXTENSION = 1 << 2, b"DATA"
-_OFFSET = (1 << 56) - (1 << 9)
+OFFSET = (1 << 56) - (1 << 9)
+"""The bits of a table's entry that are an offset in the file."""
 _COMPRESSED_OR_ZERO = 1 << 62 | 1
 _SECTOR_BYTES = 512
 
@@ -36,20 +35,44 @@ class Header:
     """The guest's first sector. It is empty unless the image itself has the sector, and uncompressed."""
 
 
+class Fields(NamedTuple):
+    """The numbers in an image's header. Version 2 lacks the last three."""
+
+    version: int
+    backing_offset: int
+    backing_length: int
+    cluster_bits: int
+    size: int
+    l1_entries: int
+    l1_offset: int
+    refcounts_offset: int
+    refcounts_clusters: int
+    incompatible_features: int = 0
+    refcount_order: int = 4
+    length: int = _VERSION_2_BYTES
+
+
+def fields(file: BinaryIO) -> Fields | None:
+    """Returns an image's numbers, or ``None`` if the file is not qcow2. Blocks. Raises ``OSError``."""
+    data = _read(file, 0, _FIELDS.size)
+    if len(data) < 32 or not data.startswith(MAGIC):
+        return None
+    numbers = _FIELDS.unpack(data.ljust(_FIELDS.size, b"\0"))
+    return Fields(*(numbers if numbers[0] >= 3 else numbers[:-3]))
+
+
 def header(file: BinaryIO) -> Header | None:
     """Returns an image's header, or ``None`` if the file is not qcow2. Blocks. Raises ``OSError``."""
-    data = _read(file, 0, _HEADER.size)
-    if len(data) < _HEADER.size or not data.startswith(MAGIC):
+    if (head := fields(file)) is None:
         return None
-    _, version, size, l1_entries, l1_offset, features, length = _HEADER.unpack(data)
     data_file = None
-    if version >= 3 and features & _HAS_DATA_FILE:
-        extension = _read(file, length, 4096).partition(_DATA_FILE_EXTENSION)[2]
+    if head.incompatible_features & _HAS_DATA_FILE:
+        extension = _read(file, head.length, 4096).partition(_DATA_FILE_EXTENSION)[2]
         data_file = extension[4:][: int.from_bytes(extension[:4], "big")].decode(errors="replace")
-    entry = _entry(file, _entry(file, l1_offset)) if l1_entries else 0
-    is_plain = entry & _OFFSET and not entry & _COMPRESSED_OR_ZERO
-    first_bytes = _read(file, entry & _OFFSET, _SECTOR_BYTES) if is_plain else b""
-    return Header(size, _backing_file(file), data_file, first_bytes)
+    entry = _entry(file, _entry(file, head.l1_offset)) if head.l1_entries else 0
+    is_plain = entry & OFFSET and not entry & _COMPRESSED_OR_ZERO
+    first_bytes = _read(file, entry & OFFSET, _SECTOR_BYTES) if is_plain else b""
+    return Header(head.size, _backing_file(file, head), data_file, first_bytes)
 
 
 def virtual_size(path: Path) -> int | None:
@@ -58,29 +81,24 @@ def virtual_size(path: Path) -> int | None:
     This call blocks. Raises ``OSError`` if the file can't be read.
     """
     with open_to_read(path) as file:
-        data = file.read(32)
-    return int.from_bytes(data[24:32], "big") if data[:4] == MAGIC and len(data) == 32 else None
+        return head.size if (head := fields(file)) else None
 
 
 def backing_file(path: Path) -> str:
     """Returns the backing file of an image, or "" if it has none. This call blocks. Raises ``OSError``."""
     with open_to_read(path) as file:
-        return _backing_file(file)
+        return _backing_file(file, head) if (head := fields(file)) else ""
 
 
-def _backing_file(file: BinaryIO) -> str:
-    data = _read(file, 0, 20)
-    if data[:4] != MAGIC or len(data) < 20:
+def _backing_file(file: BinaryIO, head: Fields) -> str:
+    if not head.backing_offset or not 0 < head.backing_length <= _MAX_NAME_BYTES:
         return ""
-    offset, length = int.from_bytes(data[8:16], "big"), int.from_bytes(data[16:20], "big")
-    if not offset or not 0 < length <= _MAX_NAME_BYTES:
-        return ""
-    return _read(file, offset, length).decode(errors="replace")
+    return _read(file, head.backing_offset, head.backing_length).decode(errors="replace")
 
 
 def _entry(file: BinaryIO, table: int) -> int:
     """Returns the first entry of the table to which an entry leads, or 0 if there is no table."""
-    return int.from_bytes(_read(file, table & _OFFSET, 8), "big") if table & _OFFSET else 0
+    return int.from_bytes(_read(file, table & OFFSET, 8), "big") if table & OFFSET else 0
 
 
 def _read(file: BinaryIO, offset: int, length: int) -> bytes:
