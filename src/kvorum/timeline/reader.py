@@ -61,7 +61,7 @@ async def find(ctx: Context, vmid: int, id: str) -> Entry:
     type = Registry(ctx.store).type_of(vmid)
     where = " on the nodes and storages that answer" if timeline.unseen else ""
     raise KvorumError(
-        f"{type.label(vmid)} has no state '{id[:80]}'{where}; '{type.command} timeline {vmid}' lists the ids"
+        f"{type.label(vmid)} has no state '{id[:80]}'{where}; '{type.timeline(vmid)}' lists the ids"
     )
 
 

@@ -127,7 +127,7 @@ async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name, str]:
         entries = (await timeline.read(ctx, vmid)).entries
         if not (backups := [each for each in entries if each.kind == "backup" and not each.earlier]):
             type = Registry(ctx.store).type_of(vmid)
-            remedy = f"write {vmid}:ID, with an id from '{type.command} timeline {vmid}'"
+            remedy = f"write {vmid}:ID, with an id from '{type.timeline(vmid)}'"
             if not entries:
                 remedy = "check the VMID, and that the backup's storage is online"
             raise KvorumError(f"no backup of {type.label(vmid)} was found; {remedy}")

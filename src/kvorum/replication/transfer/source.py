@@ -220,11 +220,12 @@ class Sender:
                 await self._check_descent(job.vmid)
                 if any(disk.is_estimate for disk in point.disks.values()):
                     await verified.ask(self._manager.store, job)
-                begin = partial(self._begin, job, point, ids, epoch, base, timeline, in_sync)
+                sizes = await asyncio.to_thread(_sizes, point.disks.values())
+                begin = partial(self._begin, job, point, sizes, ids, epoch, base, timeline, in_sync)
                 if in_sync is None:
-                    total = await self._transfer(job, point, begin, base, log)
+                    total = await self._transfer(job, point, sizes, begin, base, log)
                 else:
-                    total = await self._transfer_in_sync(job, point, begin, base, log, in_sync)
+                    total = await self._transfer_in_sync(job, point, sizes, begin, base, log, in_sync)
                 text = point.config.document.render()
                 keep: dict[str, object] = {"extra": True} if extra else {}
                 keep["beside"] = keep_point or self._kept.get(job.id, "")
@@ -277,10 +278,16 @@ class Sender:
             del self.progress[id]
 
     async def _transfer_in_sync(
-        self, job: Job, point: PointInTime, begin: _Begin, base: str, log: TaskLog, in_sync: InSync
+        self,
+        job: Job,
+        point: PointInTime,
+        sizes: Mapping[str, int],
+        begin: _Begin,
+        base: str,
+        log: TaskLog,
+        in_sync: InSync,
     ) -> int:
         """Send only the EFI disk and the TPM. The replica has all that the other disks had at ``point``."""
-        sizes = await asyncio.to_thread(_sizes, point.disks.values())
         is_tracked = all(disk.incremental or key in STATE_DISKS for key, disk in point.disks.items())
         if in_sync.capture is None and not is_tracked and legacy.is_over(self._manager.store):
             raise MustLeave("another tool may have written to its disks")
@@ -292,15 +299,10 @@ class Sender:
         return await self._send(job, point, await self._plan(job, point, ready, base, rest, log), ())
 
     async def _transfer(
-        self,
-        job: Job,
-        point: PointInTime,
-        begin: _Begin,
-        base: str,
-        log: TaskLog,
+        self, job: Job, point: PointInTime, sizes: Mapping[str, int], begin: _Begin, base: str, log: TaskLog
     ) -> int:
         """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
-        sizes, wanted = await asyncio.to_thread(_sizes, point.disks.values()), self._snapshots(point).wanted
+        wanted = self._snapshots(point).wanted
         await self.places.take(job.id, sum(sizes[key] for key in sizes if not point.disks[key].incremental))
         ready = await begin(sizes)
         if ready.replica.draft is not None and base == await self._origin(job):  # it rests on a log too
@@ -419,6 +421,7 @@ class Sender:
         self,
         job: Job,
         point: PointInTime,
+        present: Mapping[str, int],
         ids: disk_ids.Ids | None,
         epoch: int,
         base: str,
@@ -426,18 +429,17 @@ class Sender:
         in_sync: InSync | None,
         sizes: Mapping[str, int],
     ) -> Ready:
+        """``sizes`` may be those of a snapshot. Only the ``present`` ones show that a disk has shrunk."""
         requested, config = [], point.config
         for key, size in sizes.items():
             volume = config.disks[key].volume
             assert volume is not None
             id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
             stamp = await stamp_of(self._storages.of(volume), volume)
-            compares, present = not point.disks[key].incremental, size
-            if is_short(key, config.disks[key], size):  # ``size`` may be that of an older snapshot
-                present = await asyncio.to_thread(size_of, point.disks[key])
+            compares = not point.disks[key].incremental
             disk = Disk(
                 key=key, size=size, storage=volume.storage, id=id, stamp=stamp, compares=compares,
-                is_short=is_short(key, config.disks[key], present),
+                is_short=is_short(key, config.disks[key], present[key]),
             )  # fmt: skip
             requested.append(disk)
         node = self._manager.store.node
