@@ -15,7 +15,6 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Gate
-from kvorum.interface import TaskLog
 from kvorum.lifecycle import disk_probe
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
@@ -142,11 +141,12 @@ async def check_before_replication(
         raise DiskDamaged(f"{config.label}: {damage}, so no restore point was made")
 
 
-async def warn_before_backup(storages: Storages, disks: Mapping[str, Disk], log: TaskLog) -> None:
-    """Warn if a local disk of a stopped guest is damaged. The backup still saves what can be read."""
-    with contextlib.suppress(KvorumError, OSError):  # the backup says more
-        if damage := await _damage(storages, local_volumes(storages, disks)):
-            log.warn(f"{damage}, so this backup may lack data; pin an earlier one")
+async def damage_before_backup(storages: Storages, disks: Mapping[str, Disk]) -> str:
+    """Returns a clause about a damaged local disk of a stopped guest, or ""."""
+    try:
+        return await _damage(storages, local_volumes(storages, disks))
+    except (KvorumError, OSError):
+        return ""  # the backup says more
 
 
 def _is_out_of_space(error: KvorumError) -> bool:

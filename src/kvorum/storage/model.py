@@ -166,6 +166,11 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     state: str | None = None
     """Whether a VM on an ESXi host is ``off``, ``running`` or ``suspended``."""
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether a backup has failed its last test, or has proved damaged."""
+        return self.verification is not None and self.verification.state == "failed"
+
 
 @dataclass(frozen=True, slots=True)
 class Scan:

@@ -81,7 +81,8 @@ def parse(text: str) -> dict[str, int]:
 def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
     """Decides which backups to keep, by retention rules such as ``{"keep-last": 3}``.
 
-    Returns every backup with the decision in its ``mark``, grouped by guest and newest first.
+    Returns every backup with the decision in its ``mark``, grouped by guest and newest first. A backup that
+    has failed its test displaces only others that have failed.
     """
     groups: dict[tuple[str, int, str], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
@@ -97,7 +98,10 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
             groups.setdefault((type, vmid, volume.identity or ORIGINAL), []).append((backup_time, volume))
     for (type, vmid, _), backups in groups.items():
         backups.sort(key=lambda backup: (_unix_time(backup[0]), backup[1].volid), reverse=True)
-        keep_indexes = indexes_to_keep([backup_time for backup_time, _ in backups], rules)
+        times = [backup_time for backup_time, _ in backups]
+        sound = [index for index, (_, volume) in enumerate(backups) if not volume.has_failed]
+        keep_indexes = indexes_to_keep(times, rules) - {*sound}
+        keep_indexes |= {sound[place] for place in indexes_to_keep([times[index] for index in sound], rules)}
         result += [
             Backup(
                 volume.volid,

@@ -31,8 +31,9 @@ from kvorum.storage.images import operations, reflink
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kind import StorageKind
-from kvorum.storage.model import Source
+from kvorum.storage.model import Source, Verification
 from kvorum.storage.opened import OpenVolume, OpenVolumes
+from kvorum.storage.roles.backups import Backups
 from kvorum.storage.roles.clones import backing_volume, linked_clones
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need
@@ -76,6 +77,13 @@ class Volumes:
         """Have a storage's backups listed again."""
         self.backup_changes[storage] = time.time()
         self.backups_changed.notify()
+
+    async def save_verification(self, volume: VolumeId, text: str, *, failed: bool) -> None:
+        """Record that a backup has passed its test, or has proved bad. Raises ``KvorumError``."""
+        self.check_unfrozen(volume, "changed")
+        result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
+        await Backups.of(self._storage(volume.storage)).save_verification(volume, result)
+        self.note_changed_backups(volume.storage)
 
     # Opening
 

@@ -144,7 +144,7 @@ def of_backups(
             twins.setdefault((f"{BACKUP}{parsed[2]:%Y%m%d-%H%M%S}", is_earlier), []).append((place, volume))
     entries = []
     for (id, is_earlier), group in twins.items():
-        group.sort(key=lambda each: (_has_failed(each[1]), each[0].node != home, each[0].node, each[1].volid))
+        group.sort(key=lambda each: (each[1].has_failed, each[0].node != home, each[0].node, each[1].volid))
         volumes = [volume for _, volume in group]
         places = [
             msgspec.structs.replace(place, volid=v.volid, protected=v.protected, verification=v.verification)
@@ -191,7 +191,3 @@ def unseen_nodes(rows: Iterable[CopyRow], online: Iterable[str]) -> list[Unseen]
 
 def _capacity(disks: Iterable[Disk]) -> int:
     return sum(disk.size_bytes or 0 for disk in disks)
-
-
-def _has_failed(volume: Volume) -> bool:
-    return volume.verification is not None and volume.verification.state == "failed"

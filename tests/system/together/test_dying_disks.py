@@ -17,6 +17,7 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.timeline import listing
 from kvorum.cli.timeline import plan
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 
 
 def fail_writes(cluster: ThreeNodes) -> None:
@@ -103,17 +104,33 @@ async def test_a_qcow2_image_without_its_last_data_never_reaches_the_replica(thr
     await cluster.write(100, 7)
     await power(cluster, "stop")
     await cluster.replicate(100, "n2")
+    backup = {"vmid": 100, "storage": "local", "prune-backups": "keep-last=1"}
+    await cluster.run("POST", "/nodes/n1/vzdump", backup)
     image = cluster.image("n1", cluster.config(100).disks["scsi0"].volume)
     os.truncate(image, 320 << 10)  # the header and the tables stay
     for operation in (cluster.run_replication, lambda _: power(cluster, "start")):
         with pytest.raises(TaskFailed, match=f"has lost its end.*pvesr recover 100 {JOB}"):
             await operation(100)
-    backup = await cluster.wait(
-        await cluster.call("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
-    )
-    assert "WARN: scsi0: volume" in backup.log and "has lost its end" in backup.log
+    task = await cluster.wait(await cluster.call("POST", "/nodes/n1/vzdump", backup))
+    assert task.status == "job errors" and "has lost its end" in task.log
+    rules = {"prune-backups": "keep-last=1"}
+    marks = await cluster.call("GET", "/nodes/n1/storage/local/prunebackups", rules)
+    assert [each["mark"] for each in marks] == ["keep", "keep"]
     await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert (cluster.runs_on(100), cluster.read(100)) == ("n2", 7)
+
+
+async def test_a_snapshot_from_before_a_resize_is_no_shrunk_disk(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await cluster.replicate(100, "n2")
+    point, *_ = await cluster.call("GET", f"/kvorum/replication/{JOB}/points")
+    await cluster.run("POST", f"/kvorum/nodes/n1/replication/{JOB}/rollback", {"point": point["point"]})
+    await cluster.run("PUT", f"{cluster.vm(100)}/resize", {"disk": "scsi0", "size": "+4M"})
+    for target in ("n2", "n1"):  # the point that undoes the rollback becomes a snapshot
+        await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": target})
+        await cluster.run_replication(100)
+    assert UNDO_NOTE in cluster.config(100).document.render()
 
 
 async def test_the_file_that_a_tpm_has_shortened_is_no_damage(three_nodes: ThreeNodes) -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import datetime
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.storage import Volume
+from kvorum.storage.model import Verification
 from kvorum.storage.prune import mark_backups, parse
 
 MOMENTS = st.lists(st.datetimes(datetime.datetime(2024, 1, 1), datetime.datetime(2027, 1, 1)), max_size=40)
@@ -126,3 +128,19 @@ def test_pruning_again_removes_nothing_more(moments: list[datetime.datetime], ru
     kept = [entry.volid for entry in mark_backups(volumes.values(), rules) if entry.mark == "keep"]
     again = mark_backups([volumes[name] for name in kept], rules)
     assert [entry.volid for entry in again if entry.mark == "keep"] == kept
+
+
+@given(MOMENTS, RULE, st.sets(st.integers(0, 39)))
+def test_a_backup_that_has_failed_its_test_displaces_only_other_failed_ones(moments, rules, failures) -> None:
+    volumes = list({each.volid: each for each in map(backup, moments)}.values())
+    failure = Verification(state="failed", time=0, text="")
+    tested = [
+        msgspec.structs.replace(each, verification=failure) if index in failures else each
+        for index, each in enumerate(volumes)
+    ]
+
+    def kept(backups: list[Volume]) -> set[str]:
+        return {entry.volid for entry in mark_backups(backups, rules) if entry.mark == "keep"}
+
+    failed = {each.volid for each in tested if each.has_failed}
+    assert kept(tested) == kept([each for each in tested if not each.has_failed]) | (kept(volumes) & failed)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -26,9 +25,7 @@ from kvorum.operations.rights import Request, check_rights, check_target, kept_f
 from kvorum.operations.same_macs import note_same_macs
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
-from kvorum.storage.model import Verification
 from kvorum.storage.prune import is_of_container
-from kvorum.storage.roles.backups import Backups
 
 
 class RestoreWork(Restoring):
@@ -89,12 +86,9 @@ async def _noting_damage(ctx: Context, name: str, archive: Archive | RemoteArchi
         yield
     except DamagedSource as error:
         if isinstance(archive, str) and not name.startswith("/"):
-            result = Verification(state="failed", time=int(time.time()), text=str(error))
             with contextlib.suppress(KvorumError):  # the damage is the error to report
-                storages, volume = ctx.service(Storages), VolumeId.parse(name)
-                storages.volumes.check_unfrozen(volume, "changed")
-                await Backups.of(storages.of(volume)).save_verification(volume, result)
-                storages.volumes.note_changed_backups(volume.storage)
+                volumes = ctx.service(Storages).volumes
+                await volumes.save_verification(VolumeId.parse(name), str(error), failed=True)
         raise
 
 

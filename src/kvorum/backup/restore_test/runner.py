@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -27,8 +26,6 @@ from kvorum.operations.container.creation import Creation, Plan
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import Storages
-from kvorum.storage.model import Verification
-from kvorum.storage.roles.backups import Backups
 
 _NAME = "restore-test"
 
@@ -99,11 +96,8 @@ class RestoreTests:
                 text = await self._boot(config, restore, log)
             except (BackupError, GuestError) as error:
                 failed, text = True, str(error)
-            result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
             try:
-                self._storages.volumes.check_unfrozen(volume, "changed")
-                await Backups.of(self._storages.of(volume)).save_verification(volume, result)
-                self._storages.volumes.note_changed_backups(volume.storage)
+                await self._storages.volumes.save_verification(volume, text, failed=failed)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import logging
 import secrets
-import time
 from collections.abc import AsyncIterator, Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -36,8 +35,7 @@ from kvorum.core.sections import Section
 from kvorum.interface import TaskLog, Work
 from kvorum.notifications import outages
 from kvorum.storage import Storages, Volume, identities, prune, statistics
-from kvorum.storage.model import Verification
-from kvorum.storage.roles.backups import Backups, reclaim
+from kvorum.storage.roles.backups import reclaim
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner, scheduler
 
@@ -327,9 +325,7 @@ class Twins:
         except DamagedSource as error:
             owed.damage = str(error)
             log.warn(f"no second copy: {error}; back the guest up again")
-            result = Verification(state="failed", time=int(time.time()), text=str(error))
-            await Backups.of(self._storages.of(volume)).save_verification(volume, result)
-            self._storages.volumes.note_changed_backups(volume.storage)
+            await self._storages.volumes.save_verification(volume, str(error), failed=True)
             listed = None
         except Impossible as error:
             log.warn(f"'{volume}' gets no second copy: {error}")
