@@ -222,12 +222,16 @@ class Walk:
             self._counts["operations done"] += 1
             self._note(f"  {step} done")
 
+    async def _tasks(self) -> list[str]:
+        return [
+            f"the task {task['upid']} runs"
+            for node in set(self._site.nodes) - self._api.away
+            for task in await self._api.get(f"/nodes/{node}/tasks", source="active")
+        ]
+
     async def _unrest(self, since: float) -> list[str]:
         """Returns what the cluster is still busy with."""
-        api, unrest = self._api, []
-        for node in set(self._site.nodes) - api.away:
-            tasks = await api.get(f"/nodes/{node}/tasks", source="active")
-            unrest += [f"the task {task['upid']} runs" for task in tasks]
+        api, unrest = self._api, await self._tasks()
         owners, services = await api.owners(), await api.services()
         for vmid, node in owners.items():
             self._hosts[vmid].add(node)
@@ -303,9 +307,12 @@ class Walk:
 
     async def _compare_copies(self) -> list[str]:
         now, deleted = time.time(), self._administrator.deleted_jobs
+        tasks = await self._tasks()
         lists = {
             guest: await self._administrator.copies(guest) for guest in self._site.guests if guest.targets
         }
+        if tasks := tasks or await self._tasks():  # until a failback has ended, its source has the old disks
+            return tasks
         for guest, rows in lists.items():
             vmid, before = guest.vmid, self._copies.get(guest.vmid, [])
             hosts = {*self._hosts.pop(vmid, ()), *self._judge.nodes_since(vmid, self._compared_at)}
