@@ -102,6 +102,10 @@ class Claimant(ABC):
         """Returns claims that must not come to mean a new volume. The caller compares their names with it."""
         return ()
 
+    def remembered(self) -> Iterable[Claim]:
+        """Returns claims on volumes that may be lost. A new disk then gets another name. This call blocks."""
+        return ()
+
     def reserved_names(self) -> Mapping[VolumeId, str]:
         """Returns the ids that no new volume may get, each with the reason. This call blocks."""
         return {}

@@ -99,7 +99,10 @@ class Renames:
         """
         kind, vmid = self._storages.of(name), _owner(name)
         await self.finish(vmid)
+        rest = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
+        aside = Allocation.of(kind).reassigned_name(name, vmid, rest)
         if not await kind.exists(name):
+            await self._on_renamed(name, aside)  # the record of a lost volume must not come to mean the disk
             return ""
         if stamp is not None and (own := await stamp_of(kind, name)) is not None and own.is_of(stamp):
             return f"both nodes seem to use the same directory for storage '{name.storage}'"
@@ -110,8 +113,7 @@ class Renames:
                 return f"'{name}' exists, and {claim.reason}"
         if await linked_clones(kind, name):
             return f"'{name}' exists, and linked clones need it"
-        aside = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
-        await self.rename(name, Allocation.of(kind).reassigned_name(name, vmid, aside))
+        await self.rename(name, aside)
         return ""
 
     async def rename(self, old: VolumeId, new: VolumeId) -> None:

@@ -26,7 +26,7 @@ from kvorum.core.reconciler import Signal
 from kvorum.storage import names
 from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded, frozen
-from kvorum.storage.errors import StorageError
+from kvorum.storage.errors import NameInUse, StorageError
 from kvorum.storage.images import operations, reflink
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.protocol import has_file
@@ -256,6 +256,8 @@ class Volumes:
                 is_same = any(place == places.of(volume) for place, _ in places.named(claim.name))
                 if is_same and (not claim.elsewhere or self._is_shared(volume.storage)):
                     raise StorageError(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
+            for claim in (each for each in claimant.remembered() if each.name == str(volume)):
+                raise NameInUse(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
 
     def frozen(self, volume: VolumeId) -> str:
         """Returns a clause that says why a volume must stay as it is, or ""."""

@@ -9,7 +9,7 @@ import signal
 from typing import Any
 
 import pytest
-from guest_copies import power
+from guest_copies import OFF, power
 from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
@@ -17,6 +17,7 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.timeline import listing
 from kvorum.cli.timeline import plan
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 
 
@@ -148,3 +149,37 @@ async def test_the_file_that_a_tpm_has_shortened_is_no_damage(three_nodes: Three
         await power(cluster, "start")
     await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert cluster.runs_on(100) == "n2"
+
+
+@pytest.mark.parametrize("way", ["migration", "failover", "new disk"])
+async def test_a_last_state_whose_disk_has_died_does_not_return_with_the_disks_name(
+    three_nodes: ThreeNodes, way: str
+) -> None:
+    async def last_states() -> int:
+        rows = await cluster.call("GET", "/kvorum/copies/100")
+        return sum((row["kind"], row["node"]) == ("last-state", "n1") for row in rows)
+
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2", scsi1="local:0.01,format=qcow2", start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    images = [cluster.image("n1", disk.volume) for disk in cluster.config(100).disks.values()]
+    await cluster["n1"].kill()
+    await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "start": 0, **OFF})
+    await cluster.call("PUT", f"/cluster/replication/{JOB}", {"disable": 1})
+    await cluster["n1"].boot()
+    await cluster["n1"].service(LastStates).secure(100)
+    assert await last_states() == 1
+    for image in images:
+        image.unlink()
+    await cluster.call("PUT", f"/cluster/replication/{JOB}", {"disable": 0})
+    if way == "new disk":
+        await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "scsi1", "force": 1})
+    await cluster.run_replication(100)
+    if way == "failover":
+        await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "start": 0})
+    else:
+        await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n1"})
+    if way == "new disk":
+        await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi2": "local:0.01,format=qcow2"})
+    assert await last_states() == 0

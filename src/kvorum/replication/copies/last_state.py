@@ -140,6 +140,9 @@ class LastStateClaims(RecordClaimant[LastState]):
                 remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
             )  # fmt: skip
 
+    def remembered(self) -> Iterator[Claim]:
+        return self._read()
+
 
 class LastStates(Keeper):
     """Manages the old disks of VMs that have failed over from this node to another node."""
