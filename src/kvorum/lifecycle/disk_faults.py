@@ -141,12 +141,15 @@ async def check_before_replication(
         raise DiskDamaged(f"{config.label}: {damage}, so no restore point was made")
 
 
-async def damage_before_backup(storages: Storages, disks: Mapping[str, Disk]) -> str:
-    """Returns a clause about a damaged local disk of a stopped guest, or ""."""
+async def check_before_backup(storages: Storages, config: GuestConfig, disks: Mapping[str, Disk]) -> None:
+    """Like ``check_before_replication``. A backup of a damaged disk would displace sound ones."""
     try:
-        return await _damage(storages, local_volumes(storages, disks))
+        damage = await _damage(storages, local_volumes(storages, disks))
     except (KvorumError, OSError):
-        return ""  # the backup says more
+        return  # the backup says more
+    if damage:
+        timeline = config.type.timeline(config.vmid)
+        raise DiskDamaged(f"{config.label}: {damage}, so no backup was made; see '{timeline}'")
 
 
 def _is_out_of_space(error: KvorumError) -> bool:

@@ -86,15 +86,14 @@ def test_a_test_needs_memory(memory: int, message: str) -> None:
 
 
 def test_the_guest_with_the_oldest_test_is_next() -> None:
-    def backup(vmid: int, day: int, tested: int = 0, state: str = "ok") -> Volume:
+    def backup(vmid: int, day: int, tested: int = 0) -> Volume:
         volid = f"nas:backup/vzdump-qemu-{vmid}-2026_03_{day:02}-21_00_04.vma.zst"
-        result = Verification(state=state, time=tested, text="") if tested else None
+        result = Verification(state="ok", time=tested, text="") if tested else None
         return Volume(volid=volid, content="backup", format="", size=1, ctime=day, verification=result)
 
     volumes = [backup(100, 1, 50), backup(100, 2), backup(101, 1, 40), backup(101, 3), backup(102, 1)]
     chosen = [next_backup(volumes, vmids) for vmids in ((100, 101, 102), (100, 101), (100,), (103,))]
     assert chosen == [volumes[4], volumes[3], volumes[1], None]
-    assert next_backup([*volumes, backup(102, 2, 10, "failed")], (101, 102)) == volumes[3]
 
 
 class BackupUnderTest(Saved):

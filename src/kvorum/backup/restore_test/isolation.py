@@ -84,7 +84,6 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
     """Returns the backup to test next, or ``None`` if no guest in ``vmids`` has a backup.
 
     This picks the guest in ``vmids`` that has gone longest without a test, and returns its newest backup.
-    One that is known to be bad gets no test, because it may start although it lacks data.
     """
     newest: dict[int, Volume] = {}
     tested: dict[int, int] = {}
@@ -97,7 +96,6 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
             newest[vmid] = volume
         if volume.verification is not None:
             tested[vmid] = max(tested.get(vmid, 0), volume.verification.time)
-    newest = {vmid: volume for vmid, volume in newest.items() if not volume.has_failed}
     return newest[min(newest, key=lambda vmid: (tested.get(vmid, 0), vmid))] if newest else None
 
 

@@ -148,12 +148,6 @@ class GuestBackups:
                 log.line(detail("adding notes to backup"))
             identity = identities.token_of(self._manager.store, vmid)
             await target.complete(point.id, packed, self._notes(config, options), identity, log)
-        if point.damage:
-            if target.volid:  # so that it displaces no sound backup
-                with contextlib.suppress(KvorumError):  # the damage is the error to report
-                    volume = VolumeId.parse(target.volid)
-                    await self._storages.volumes.save_verification(volume, point.damage, failed=True)
-            raise BackupError(f"{point.damage}; '{target.name}' has only what could be read")
         return packed.file_bytes, tuple(point.disks)
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:

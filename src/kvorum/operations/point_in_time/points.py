@@ -137,8 +137,6 @@ class PointInTime:
     disks: dict[str, PointDisk] = field(default_factory=dict)
     lost_reason: str = ""
     """Why the disks can't be read any more; empty while they can."""
-    damage: str = ""
-    """How a stopped guest's disk is damaged. Only a backup reads such a disk."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     scratch_bytes: int = 0
     """The space that the scratch files occupy, measured once a second.
@@ -394,7 +392,7 @@ class PointsInTime(Participant):
                 if active.layer == running.REPLICATION:
                     await disk_faults.check_before_replication(self._storages, active.point.config, disks)
                 else:
-                    active.point.damage = await disk_faults.damage_before_backup(self._storages, disks)
+                    await disk_faults.check_before_backup(self._storages, active.point.config, disks)
                 await self._track(active, None, disks)
                 await self._serve(active, disks)
             await self._describe(active)
