@@ -99,10 +99,8 @@ class Renames:
         """
         kind, vmid = self._storages.of(name), _owner(name)
         await self.finish(vmid)
-        rest = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
-        aside = Allocation.of(kind).reassigned_name(name, vmid, rest)
         if not await kind.exists(name):
-            await self._on_renamed(name, aside)  # the record of a lost volume must not come to mean the disk
+            await self.forget(name)
             return ""
         if stamp is not None and (own := await stamp_of(kind, name)) is not None and own.is_of(stamp):
             return f"both nodes seem to use the same directory for storage '{name.storage}'"
@@ -113,8 +111,16 @@ class Renames:
                 return f"'{name}' exists, and {claim.reason}"
         if await linked_clones(kind, name):
             return f"'{name}' exists, and linked clones need it"
-        await self.rename(name, aside)
+        await self.rename(name, self._aside(name))
         return ""
+
+    async def forget(self, name: VolumeId) -> None:
+        """Keep the records of a lost volume from coming to mean the disk that is about to get its name."""
+        await self._on_renamed(name, self._aside(name))
+
+    def _aside(self, name: VolumeId) -> VolumeId:
+        rest = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
+        return Allocation.of(self._storages.of(name)).reassigned_name(name, _owner(name), rest)
 
     async def rename(self, old: VolumeId, new: VolumeId) -> None:
         """Give a volume that nobody has open a free name on its storage."""

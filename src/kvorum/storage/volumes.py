@@ -245,7 +245,7 @@ class Volumes:
         self.check_not_awaited(volume)
         for claimant in self._claimants:
             for name, reason in claimant.reserved_names().items():
-                if (name.storage, names.file_name(name)) == (volume.storage, names.file_name(volume)):
+                if _is_namesake(name, volume):
                     raise StorageError(f"can't create '{volume}': {reason}")
 
     def check_not_awaited(self, volume: VolumeId) -> None:
@@ -256,8 +256,9 @@ class Volumes:
                 is_same = any(place == places.of(volume) for place, _ in places.named(claim.name))
                 if is_same and (not claim.elsewhere or self._is_shared(volume.storage)):
                     raise StorageError(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
-            for claim in (each for each in claimant.remembered() if each.name == str(volume)):
-                raise NameInUse(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
+            for claim in claimant.remembered():
+                if _is_namesake(VolumeId(*claim.name.partition(":")[::2]), volume):
+                    raise NameInUse(f"can't create '{volume}', because {claim.reason}; {claim.remedy}")
 
     def frozen(self, volume: VolumeId) -> str:
         """Returns a clause that says why a volume must stay as it is, or ""."""
@@ -331,6 +332,11 @@ class Volumes:
         if names.content(volume) == "backup":
             self.note_changed_backups(volume.storage)
         return existed
+
+
+def _is_namesake(one: VolumeId, other: VolumeId) -> bool:
+    """A linked clone's id also names its base."""
+    return (one.storage, names.file_name(one)) == (other.storage, names.file_name(other))
 
 
 class _Places:

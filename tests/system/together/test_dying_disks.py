@@ -107,6 +107,7 @@ async def test_a_qcow2_image_without_its_last_data_never_reaches_the_replica(thr
     await cluster.replicate(100, "n2")
     backup = {"vmid": 100, "storage": "local", "prune-backups": "keep-last=1"}
     await cluster.run("POST", "/nodes/n1/vzdump", backup)
+    sound = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
     image = cluster.image("n1", cluster.config(100).disks["scsi0"].volume)
     os.truncate(image, 320 << 10)  # the header and the tables stay
     for operation in (cluster.run_replication, lambda _: power(cluster, "start")):
@@ -114,11 +115,21 @@ async def test_a_qcow2_image_without_its_last_data_never_reaches_the_replica(thr
             await operation(100)
     task = await cluster.wait(await cluster.call("POST", "/nodes/n1/vzdump", backup))
     assert task.status == "job errors" and "has lost its end" in task.log
-    rules = {"prune-backups": "keep-last=1"}
-    marks = await cluster.call("GET", "/nodes/n1/storage/local/prunebackups", rules)
-    assert [each["mark"] for each in marks] == ["keep", "keep"]
+    assert await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"}) == sound
     await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert (cluster.runs_on(100), cluster.read(100)) == ("n2", 7)
+
+
+async def test_a_disk_move_saves_the_rest_of_an_image_that_has_lost_its_end(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2", start=1)
+    await cluster.write(100, 7)
+    await power(cluster, "stop")
+    os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 320 << 10)
+    await cluster.run(
+        "POST", f"{cluster.vm(100)}/move_disk", {"disk": "scsi0", "storage": "local", "format": "raw"}
+    )
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
 
 
 async def test_a_snapshot_from_before_a_resize_is_no_shrunk_disk(three_nodes: ThreeNodes) -> None:
@@ -151,35 +162,42 @@ async def test_the_file_that_a_tpm_has_shortened_is_no_damage(three_nodes: Three
     assert cluster.runs_on(100) == "n2"
 
 
-@pytest.mark.parametrize("way", ["migration", "failover", "new disk"])
+@pytest.mark.parametrize("way", ["migration", "failover", "later last state", "new disk", "linked clone"])
 async def test_a_last_state_whose_disk_has_died_does_not_return_with_the_disks_name(
     three_nodes: ThreeNodes, way: str
 ) -> None:
-    async def last_states() -> int:
+    async def last_states() -> list[str]:
         rows = await cluster.call("GET", "/kvorum/copies/100")
-        return sum((row["kind"], row["node"]) == ("last-state", "n1") for row in rows)
+        return [row["copy"] for row in rows if (row["kind"], row["node"]) == ("last-state", "n1")]
 
     cluster = three_nodes
-    await cluster.create(100, scsi0="local:0.01,format=qcow2", scsi1="local:0.01,format=qcow2", start=1)
+    disk = "local:0.01,format=qcow2"
+    await cluster.create(900 if way == "linked clone" else 100, scsi0=disk)
+    if way == "linked clone":
+        await cluster.run("POST", f"{cluster.vm(900)}/template")
+        await cluster.run("POST", f"{cluster.vm(900)}/clone", {"newid": 100})
+    await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi1": disk})
+    await power(cluster, "start")
     await cluster.replicate(100, "n2")
     await cluster.write(100, 8)
-    images = [cluster.image("n1", disk.volume) for disk in cluster.config(100).disks.values()]
+    images = list(cluster.image("n1", cluster.config(100).disks["scsi1"].volume).parent.glob("*.qcow2"))
     await cluster["n1"].kill()
     await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "start": 0, **OFF})
     await cluster.call("PUT", f"/cluster/replication/{JOB}", {"disable": 1})
     await cluster["n1"].boot()
     await cluster["n1"].service(LastStates).secure(100)
-    assert await last_states() == 1
+    (lost,) = await last_states()
     for image in images:
         image.unlink()
     await cluster.call("PUT", f"/cluster/replication/{JOB}", {"disable": 0})
-    if way == "new disk":
-        await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "scsi1", "force": 1})
+    if is_added := way in ("new disk", "linked clone"):
+        await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "scsi0", "force": 1})
     await cluster.run_replication(100)
-    if way == "failover":
-        await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "start": 0})
-    else:
+    if is_added or way == "migration":
         await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n1"})
-    if way == "new disk":
-        await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi2": "local:0.01,format=qcow2"})
-    assert await last_states() == 0
+    else:
+        copy = JOB if way == "failover" else await cluster["n1"].service(LastStates).keep(JOB)
+        await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": copy, "start": 0})
+    if is_added:
+        await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi2": disk})
+    assert lost not in await last_states()

@@ -231,6 +231,7 @@ class Recoveries:
             kind = self._storages.of(volume)
             name = Allocation.of(kind).reassigned_name(volume, config.vmid, names.rest(disk))
             if not await kind.exists(name):
+                await self._receiver.renames.forget(name)
                 await durable.in_thread(operation.record_volume, name)
                 await Allocation.of(kind).hand_over(volume, config.vmid, names.rest(disk))
                 disks[key] = ReplicaDisk(str(name), await kind.size(name))

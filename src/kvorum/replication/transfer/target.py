@@ -130,6 +130,7 @@ class Receiver:
         after_run: Callable[[Request], Awaitable[None]],
     ) -> None:
         self.replicas = replicas
+        self.renames = renames
         self.names = DiskNames(storages, replicas, renames, sessions.renaming)
         self.sessions = sessions
         self.reserve_watch = watch_reserve(sessions, storages.space)

@@ -30,7 +30,7 @@ from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, P
 from kvorum.operations.volumes.creation import VolumeCreator, whole_kib
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import Storages
-from kvorum.storage.errors import NoSpace
+from kvorum.storage.errors import NameInUse, NoSpace
 from kvorum.storage.imports.vmware import vmdk
 from kvorum.storage.imports.vmware.plan import SourceVm
 from kvorum.storage.imports.vmware.sources import Source
@@ -147,11 +147,11 @@ class _Copy:
         for target in self._job.targets:
             kind = self._storages.get(target.storage)
             for rest in (f"disk-{number}" for number in itertools.count()):
-                if not await kind.exists(
-                    volume := Allocation.of(kind).reassigned_name(copies[target.slot], vmid, rest)
-                ):
-                    break
-            await durable.in_thread(operation.record_volume, volume)
+                volume = Allocation.of(kind).reassigned_name(copies[target.slot], vmid, rest)
+                if not await kind.exists(volume):
+                    with contextlib.suppress(NameInUse):
+                        await durable.in_thread(operation.record_volume, volume)
+                        break
             await Allocation.of(kind).hand_over(copies[target.slot], vmid, rest)
             options = {"discard": "on"} if kind.capabilities.thin else kind.entry.new_disk_options
             drives[target.key] = str(Disk("", options).with_volume(volume, await kind.size(volume)))
