@@ -16,12 +16,14 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Gate
 from kvorum.lifecycle import disk_probe
-from kvorum.storage import Storages
+from kvorum.storage import Storages, names
 from kvorum.storage.errors import NoSpace, NotADiskImage, UnreadableImage
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.opened import OpenVolume
 from kvorum.vm.machine.starter import QemuStarter
+
+_CUT_OFF = "is damaged (the image has lost its end)"
 
 
 @contextlib.asynccontextmanager
@@ -93,6 +95,20 @@ async def check_replicated(
             raise await _damaged(gate, starter, config, f"{key}: volume '{volume}' {fault}")
 
 
+async def start_warnings(storages: Storages, config: GuestConfig) -> list[str]:
+    """Returns a sentence for each qcow2 image with which QEMU starts although it has lost its end."""
+    warnings = []
+    for key, volume in local_volumes(storages, config.disks).items():
+        with contextlib.suppress(KvorumError, OSError):  # the start says more
+            async with asyncio.timeout(disk_probe.HANG_S):
+                if names.extension(volume) == "qcow2" and (await _glance(storages, volume))[0] == _CUT_OFF:
+                    warnings.append(
+                        f"{key}: volume '{volume}' {_CUT_OFF}, and new backups will lack that data too; "
+                        f"pin or restore an earlier one from '{config.type.timeline(config.vmid)}'"
+                    )
+    return warnings
+
+
 def is_short(key: str, disk: Disk, size: int) -> bool:
     """Returns whether a volume is smaller than it should be. swtpm shortens its file by itself."""
     return size < (disk.size_bytes or 0) and (key != "tpmstate0" or size == 0)
@@ -116,7 +132,7 @@ async def _read_fault(opened: OpenVolume) -> str:
         return f"can't be read ({error})"
     with contextlib.suppress(OSError):
         if opened.format == "qcow2" and await in_own_thread(partial(is_cut_off, opened.path)):
-            return "is damaged (the image has lost its end)"
+            return _CUT_OFF
     return ""
 
 

@@ -102,6 +102,8 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
             log_line(f"WARN: {key}: {warning}")
         if warning := machine_warning(config, self._starter.facts):
             log_line(f"WARN: machine: {warning}")
+        for warning in await disk_faults.start_warnings(self._manager.storages, config):
+            log_line(f"WARN: {warning}")
         return config
 
     async def launch(self, config: VmConfig, log_line: LogLine) -> RunningGuest:
