@@ -9,7 +9,7 @@ import signal
 from typing import Any
 
 import pytest
-from guest_copies import OFF, power
+from guest_copies import OFF, copies, power
 from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
@@ -120,12 +120,15 @@ async def test_a_qcow2_image_without_its_last_data_never_reaches_the_replica(thr
     assert (cluster.runs_on(100), cluster.read(100)) == ("n2", 7)
 
 
-async def test_a_disk_move_saves_the_rest_of_an_image_that_has_lost_its_end(three_nodes: ThreeNodes) -> None:
+async def test_a_start_warns_of_an_image_without_its_end_and_a_move_mends_it(three_nodes: ThreeNodes) -> None:
     cluster = three_nodes
     await cluster.create(100, scsi0="local:0.01,format=qcow2", start=1)
     await cluster.write(100, 7)
     await power(cluster, "stop")
     os.truncate(cluster.image("n1", cluster.config(100).disks["scsi0"].volume), 320 << 10)
+    start = await cluster.wait(await cluster.call("POST", f"{cluster.vm(100)}/status/start"))
+    assert "WARN: scsi0: volume" in start.log and "has lost its end" in start.log
+    await power(cluster, "stop")
     await cluster.run(
         "POST", f"{cluster.vm(100)}/move_disk", {"disk": "scsi0", "storage": "local", "format": "raw"}
     )
@@ -160,6 +163,31 @@ async def test_the_file_that_a_tpm_has_shortened_is_no_damage(three_nodes: Three
         await power(cluster, "start")
     await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert cluster.runs_on(100) == "n2"
+
+
+async def test_a_last_state_keeps_its_tpm_when_the_guest_goes_back_to_it(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2", tpmstate0="local:1,version=v2.0", start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    tpm = cluster.image("n1", cluster.config(100).disks["tpmstate0"].volume)
+    await cluster["n1"].kill()
+    keys = tpm.read_bytes()
+    await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB, "start": 0, **OFF})
+    await cluster["n1"].boot()
+    await cluster.run_replication(100)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    for is_first in (True, False):
+        await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": state["copy"], "start": 0})
+        assert not is_first or cluster.config(100).disks["tpmstate0"].file.endswith(tpm.name)
+        tpm = cluster.image("n1", cluster.config(100).disks["tpmstate0"].volume)
+        assert tpm.read_bytes().startswith(keys)
+        await power(cluster, "start")
+        assert cluster.read(100) == 8
+        await power(cluster, "stop")
+        tpm.write_bytes(bytes(len(keys)))
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state["copy"]})
+    assert tpm.exists()
 
 
 @pytest.mark.parametrize("way", ["migration", "failover", "later last state", "new disk", "linked clone"])

@@ -19,7 +19,7 @@ import calendar
 import contextlib
 import itertools
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -306,11 +306,12 @@ class LastStates(Keeper):
         ids = {key: VolumeId.parse(name) for key, name in volumes.items()}
         return {key: volumes[key] for key, id in ids.items() if await self._storages.of(id).exists(id)}
 
-    async def release_used(self, vmid: int, snapshot: str) -> None:
-        """Forget a last state's whole volumes, because the VM now writes to them."""
+    async def release_used(self, vmid: int, snapshot: str, keys: Collection[str]) -> None:
+        """Forget the whole volumes of these disks in a last state, because the VM now writes to them."""
         for state in await self.of(vmid):
             if state.snapshot == snapshot and state.volumes:
-                rest = msgspec.structs.replace(state, unchanged_volumes={}, reason="")
+                unused = {key: name for key, name in state.unchanged_volumes.items() if key not in keys}
+                rest = msgspec.structs.replace(state, unchanged_volumes=unused, reason="")
                 await self._change(self._intent(state).write, rest)
             elif state.snapshot == snapshot:
                 await self._change(self._intent(state).remove)

@@ -21,17 +21,20 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.error_codes import Cause, CodedText
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.volumes.names import claim_name
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.clone import Original, copy_volume
@@ -211,15 +214,20 @@ class Recoveries:
                 self._receiver.replicas.point, copy.job, copy.base or copy.id
             )
             return LocalCopy.of_replica(replica)
-        disks = {}
+        disks, stays = {}, any(snapshot for _, snapshot in copy.volumes.values())
         for key, (name, snapshot) in copy.volumes.items():
             volume = VolumeId.parse(name)
-            if snapshot:
+            if snapshot or (stays and key in STATE_DISKS):  # a TPM may have the keys of the other disks
                 # With a name that the configuration has, a half-written volume would pass for the disk.
                 stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
                 volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
             disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
         return LocalCopy(copy.at or time.time(), disks, name=copy.id if copy.kind == "last-state" else "")
+
+    async def _move_aside(self, vmid: int, volume: VolumeId) -> None:
+        kind = self._storages.of(volume)
+        with contextlib.suppress(GuestError):  # the disk then gets another name
+            await claim_name(self._receiver.renames, kind, vmid, volume, kind.format(volume), None)
 
     async def _named(self, local: LocalCopy, config: GuestConfig, operation: VolumeOperation) -> LocalCopy:
         """Give each new volume the name of its disk, if that name is free."""
@@ -262,6 +270,10 @@ class Recoveries:
         )  # fmt: skip
         for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
             await self._set_aside(id, locked=id == copy.job, log=log)
+        used = {key for key, disk in local.disks.items() if disk.volume == copy.volumes.get(key, ("",))[0]}
+        if source and copy.kind == "last-state":  # its own TPM may have the name that the guest's copy needs
+            for name in (volumes[k] for k in volumes.keys() - used if copy.volumes[k] == (volumes[k], "")):
+                await self._move_aside(vmid, VolumeId.parse(name))
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._promoter.run(file, local, record, epoch, who=who, log=log, offline=offline)
@@ -273,7 +285,7 @@ class Recoveries:
                         f"a last state does not bring the {survey.type.noun}'s earlier snapshots back: "
                         f"{', '.join(lost)}"
                     )
-            await self._last_states.release_used(vmid, copy.id)
+            await self._last_states.release_used(vmid, copy.id, used)
         if not source:
             await self._keep_as_unused(before, survey, who, log)
         await self._promoter.tidy(msgspec.structs.replace(record, job=job), log)
