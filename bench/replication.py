@@ -5,7 +5,7 @@ which copy the same disk with ``qemu-img convert`` and sync the copy. ``local_s`
 a network. ``remote_s`` copies to an NBD server, with the same TLS settings as replication.
 
 ``next_s`` is the time for an incremental run, after 1 MiB has changed on each of two disks. It ends when the
-new restore point exists.
+new restore point exists. Its baseline ``writes_s`` only writes as much to that NBD server, and flushes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 from figures import median, ratio, show
@@ -41,6 +42,20 @@ async def seconds(work: Callable[[], Awaitable[object]]) -> float:
     return time.monotonic() - started
 
 
+@contextlib.asynccontextmanager
+async def served(root: Path) -> AsyncIterator[tuple[str, str]]:
+    """Serve a new image by NBD, and sync it afterwards. Yields a client's TLS object and options."""
+    tls, target = root / "tls", root / "remote"
+    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", str(target), f"{DATA_MIB + 1}M"], check=True)
+    async with contextlib.AsyncExitStack() as stack:
+        node = storage_daemon.node(Source(target, "qcow2"), read_only=False)
+        endpoint = await serve(stack, "127.0.0.1", {"disk": node}, tls=tls)
+        options = "driver=nbd,server.type=inet,server.host=127.0.0.1,export=disk,tls-creds=tls"
+        yield secret.option(tls, "client"), f"{options},server.port={endpoint.port}"
+    await asyncio.to_thread(subprocess.run, ["sync", str(target)], check=True)
+    target.unlink()
+
+
 async def measure(root: Path) -> None:
     """Runs full and incremental replications, and prints the times."""
     world = World(root, await qemu_facts())
@@ -48,7 +63,7 @@ async def measure(root: Path) -> None:
     job = Replication(world)
     await job.setup()
     await job.source.manager.start(100)
-    changes = []
+    changes, writes = [], []
     try:
         await job.run()
         await job.idle()
@@ -72,19 +87,18 @@ async def measure(root: Path) -> None:
             await asyncio.to_thread(subprocess.run, ["sh", "-c", script, disk, copy], check=True)
 
         async def convert_remotely() -> None:
-            tls, target = root / "tls", root / "remote"
-            create = ["qemu-img", "create", "-q", "-f", "qcow2", str(target), f"{DATA_MIB + 1}M"]
-            subprocess.run(create, check=True)
-            async with contextlib.AsyncExitStack() as stack:
-                node = storage_daemon.node(Source(target, "qcow2"), read_only=False)
-                endpoint = await serve(stack, "127.0.0.1", {"disk": node}, tls=tls)
-                options = "driver=nbd,server.type=inet,server.host=127.0.0.1,export=disk,tls-creds=tls"
-                command = ["qemu-img", "convert", "--object", secret.option(tls, "client"), "-n", "-W"]
-                command += ["--target-is-zero", "--image-opts", f"driver=qcow2,file.filename={disk}"]
-                command += ["--target-image-opts", f"{options},server.port={endpoint.port}"]
-                await asyncio.to_thread(subprocess.run, command, check=True)
-            await asyncio.to_thread(subprocess.run, ["sync", str(target)], check=True)
-            target.unlink()
+            async with served(root) as (key, options):
+                command = ["qemu-img", "convert", "--object", key, "-n", "-W", "--target-is-zero"]
+                command += ["--image-opts", f"driver=qcow2,file.filename={disk}"]
+                await asyncio.to_thread(
+                    subprocess.run, [*command, "--target-image-opts", options], check=True
+                )
+
+        async with served(root) as (key, options):
+            for number in range(NEXT):
+                command = ["qemu-io", "--object", key, "--image-opts", options, "-t", "writeback"]
+                command += ["-c", f"write -q {2 * number}M 2M", "-c", "flush"]
+                writes.append(await seconds(partial(asyncio.to_thread, subprocess.run, command, check=True)))
 
         first, local, remote = [], [], []
         for _ in range(FIRST):
@@ -98,7 +112,7 @@ async def measure(root: Path) -> None:
     ours, local_s, remote_s = median(first), median(local), median(remote)
     show(
         "replication", first_s=ours, local_s=local_s, ratio_local=ratio(ours, local_s), remote_s=remote_s,
-        ratio_remote=ratio(ours, remote_s), next_s=median(changes),
+        ratio_remote=ratio(ours, remote_s), next_s=median(changes), writes_s=median(writes),
     )  # fmt: skip
 
 
