@@ -237,13 +237,17 @@ class Node(Peers):
         await self._stop_daemon()
         await self._start_daemon()
 
-    async def kill(self) -> None:
-        """Cut the node's power. Its guests die, and its files stay as they are at this moment."""
+    def halt(self) -> None:
+        """Take the node out of the cluster, and kill its guests. ``close`` must follow."""
         self.store.die()
         self._cluster.set_online(self.name, False)
         self._kill_processes()
         if self._cluster.lvm is not None:
             self._cluster.lvm.switch_off(self.name)
+
+    async def kill(self) -> None:
+        """Cut the node's power. Its guests die, and its files stay as they are at this moment."""
+        self.halt()
         # A cancelled task cleans up, which a dead node can't. So put the files back afterwards.
         kept = self.root.with_suffix(".kept")
         shutil.rmtree(kept, ignore_errors=True)
