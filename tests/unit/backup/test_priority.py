@@ -12,7 +12,7 @@ import pytest
 from kvorum.backup.worker import priority
 
 _WORKER = """
-import os, psutil, sys, threading
+import contextlib, os, psutil, sys, threading
 from pathlib import Path
 from kvorum.backup.worker.priority import yield_to_guests
 
@@ -21,6 +21,8 @@ def tell():
     for path in ("/proc/self/autogroup", "/proc/thread-self/sched"):
         print(Path(path).read_text() if Path(path).exists() else "")
 
+with contextlib.suppress(OSError):  # Linux then refuses an ordinary user's next change for a while
+    Path("/proc/self/autogroup").write_text("0")
 yield_to_guests(int(sys.argv[1]))
 threading.Thread(target=tell).start()
 """

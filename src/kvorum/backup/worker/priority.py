@@ -7,6 +7,7 @@ import ctypes
 import os
 import platform
 import struct
+import time
 from pathlib import Path
 
 import psutil
@@ -15,6 +16,7 @@ NICE = 10
 SLICE_NS = 100_000
 """The shortest time slice that Linux allows."""
 _SESSION = Path("/proc/self/autogroup")
+_SESSION_ATTEMPTS = 20
 _SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}
 """The system call number of ``sched_setattr``, for which glibc has no wrapper before version 2.41."""
 
@@ -31,10 +33,22 @@ def yield_to_guests(ionice: int) -> None:
         else:
             psutil.Process().ionice(psutil.IOPRIO_CLASS_BE, ionice)
     with contextlib.suppress(OSError):
-        # Outside a systemd scope, Linux shares the CPU equally between sessions (autogroups), and a nice
-        # value counts only within its session. So lower the priority of the session too.
-        _SESSION.write_text(str(NICE))
+        _lower_session()
     _shorten_slices()
+
+
+def _lower_session() -> None:
+    """Lower the priority of this process's session. Raises ``OSError``.
+
+    Outside a systemd scope, Linux shares the CPU equally between sessions (autogroups), and a nice value
+    counts only within its session.
+    """
+    for _ in range(_SESSION_ATTEMPTS):
+        try:
+            _SESSION.write_text(str(NICE))
+            return
+        except BlockingIOError:  # only root may do this within 0.1 s after any other process has done it
+            time.sleep(0.1)
 
 
 def _shorten_slices() -> None:
