@@ -132,7 +132,14 @@ class BlockingProcess:
         self.ending = options.pop("ending", Ending())
         self._has_group = not options.pop("shares_group", False)
         settings: dict[str, Any] = {"stdin": DEVNULL, "stdout": PIPE, **options}
-        self._child = child = subprocess.Popen(command, start_new_session=self._has_group, **settings)
+        try:
+            self._child = child = subprocess.Popen(command, start_new_session=self._has_group, **settings)
+        except PermissionError:
+            # A missing program gives this error too, if PATH has a folder that the user can't enter.
+            name, folders = str(command[0]), os.get_exec_path(options.get("env"))
+            if "/" in name or any(os.access(Path(folder, name), os.F_OK) for folder in folders):
+                raise
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name) from None
         self.pid, self.poll, self.wait, self.send_signal = (
             child.pid,
             child.poll,

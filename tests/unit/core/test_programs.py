@@ -112,3 +112,18 @@ def test_an_abort_kills_the_program(tmp_path: Path) -> None:
     mark = tmp_path / "mark"
     result = programs.run_blocking(["sh", "-c", f"touch {mark}; sleep 600"], None, abort=mark.exists)
     assert result.status == -signal.SIGKILL
+
+
+@both
+async def test_a_closed_folder_in_the_path_does_not_hide_that_a_program_is_missing(
+    run: Run, tmp_path: Path
+) -> None:
+    (closed := tmp_path / "closed").mkdir(mode=0)
+    (tmp_path / "text").touch()
+    options = {"env": {"PATH": f"{closed}:{tmp_path}"}} | ({} if os.geteuid() else {"user": 65534})
+    with pytest.raises(FileNotFoundError):
+        await run(["missing"], 60, **options)
+    for forbidden in ("text", closed / "program"):
+        with pytest.raises(PermissionError):
+            await run([forbidden], 60, **options)
+    closed.rmdir()
