@@ -4,7 +4,7 @@
 ## make unit       only the quick tests
 ## make lint       ruff, mypy, the order of the packages; Prettier, tsc and eslint for the page
 ## make test-system  the system tests, as root; test-page and test-lab run parts of them
-## make ci         lint, test and test-system
+## make ci         test as an ordinary user, then lint and test-system; as root
 ## make soak AREA=store   one folder of tests/soak, as root; without AREA, all of them
 ## make deb        the package, to install on servers
 ## make repo KEY=NAME   a signed apt repository with that package, in dist/repo (REPO=)
@@ -115,7 +115,7 @@ lint: build/venv ui/node_modules/.stamp
 
 # `make test` comes first, so that it has only what it installs itself.
 ci:
-	@$(MAKE) test
+	.ci/as-user make test
 	@$(MAKE) build/system-venv
 	@$(MAKE) --jobs=4 lint lab-parts
 	@$(MAKE) test-system
