@@ -83,6 +83,7 @@ def add_files(content: Path, version: str) -> None:
         put(content / "usr/lib/systemd/system" / source.name, source.read_text())
     put(content / "usr/lib/tmpfiles.d/kvorum.conf", (HERE / "kvorum.tmpfiles").read_text())
     put(content / "usr/lib/modprobe.d/kvorum-vhost.conf", (HERE / "kvorum-vhost.conf").read_text())
+    put(content / "usr/lib/systemd/sleep.conf.d/kvorum.conf", (HERE / "kvorum-sleep.conf").read_text())
     put(
         content / "usr/lib/udev/rules.d/59-kvorum-guest-disks.rules",
         (HERE / "kvorum-guest-disks.rules").read_text(),

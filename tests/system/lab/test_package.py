@@ -116,6 +116,9 @@ def test_install_remove_purge(machine: Path) -> None:
     assert "ConditionPathExists=/etc/corosync/authkey" in drop_in.read_text()
     assert not (machine / "etc/corosync/corosync.conf").exists()
     assert "@include common-auth" in (machine / "etc/pam.d/kvorum").read_text()
+    sleep = in_root(machine, ["systemd-analyze", "cat-config", "systemd/sleep.conf"], "read")
+    kinds = re.findall(r"(?m)^#(Allow\w+)=", sleep)  # systemd's own file lists all kinds of sleep
+    assert kinds and {f"{kind}=no" for kind in kinds} <= set(sleep.splitlines())
     (machine / "var/lib/vz/disk.qcow2").write_text("a disk")
     (machine / "var/lib/pve-cluster/config.db").write_text("a database")
 
