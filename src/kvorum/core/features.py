@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
-OLDEST_PEER = "0.4"
+OLDEST_PEER = "0.5"
 """The oldest release beside which HA, migration and replication work. That is the previous release.
 
 Beside an older one, only the store, quorum, the page and running guests must work. ``NodeVersions.too_old``
@@ -60,7 +60,7 @@ FEATURES = (
     SETTINGS_BACKUP,
     FILTER_NODES,
 )
-"""The features that ``OLDEST_PEER`` lacks."""
+"""The features that this release checks."""
 _EARLIER_FEATURES = (
     "signed-parameters", "high-availability", "compressed-records", "replication", "replicated-generations",
     "exact-vma-header", "late-watchdogs", "fence-settings", "problem-reports", "kept-cpu",
@@ -71,7 +71,7 @@ _EARLIER_FEATURES = (
     "moving-in", "sync-replication", "encrypted-backups", "containers", "notification-presets",
     "package-files", "discard-default", "firewall",
 )  # fmt: skip
-"""The names of the features up to ``OLDEST_PEER``. Never remove one: older nodes and clients check them."""
+"""The names of the features that it no longer checks. Never remove one: older nodes and clients do."""
 
 
 class Advertised(NamedTuple):

@@ -28,7 +28,7 @@ from kvorum.lab.image import build
 from kvorum.lab.plan import OFFERED, PACKAGES
 from kvorum.lab.rootfs import cached_root, dependencies
 
-LAST_RELEASE = "kvorum_0.4.0_amd64.deb"
+LAST_RELEASE = "kvorum_0.5.0_amd64.deb"
 DISKS, STOPPED, TEMPLATE, CLONE, INTERRUPTED = 701, 702, 710, 711, 720
 """The ids of the guests.
 

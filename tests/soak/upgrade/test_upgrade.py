@@ -44,7 +44,7 @@ from kvorum.lab.demo_figures import Audit, audit, counts, longest_gap_s
 from kvorum.lab.plan import Plan
 from kvorum.store.cluster_log import MAX_LOG_ENTRIES
 
-OLDEST, PREVIOUS = "0.1.0", "0.4.0"
+OLDEST, PREVIOUS = "0.1.0", "0.5.0"
 SILENCE_S = 5.0
 """The longest time that a guest may take to answer, with room for a busy machine.
 

@@ -59,9 +59,9 @@ exec /usr/bin/qemu-img "$@"
 
 
 def failover_record(world: World, vmid: int) -> dict[str, Any]:
-    """Reads the journal, which has the failovers while a node has the previous release."""
-    record: dict[str, Any] = json.loads(world.cluster.run_ok("n1", "cat", f"/etc/pve/ha/failover/{vmid}"))
-    return record
+    """Returns a guest's latest failover."""
+    record = json.loads(world.cluster.run_ok("n1", "cat", f"/etc/pve/copies/{vmid}"))
+    return dict(record["failovers"][0])
 
 
 def listed(world: World, vmid: int, kind: str) -> dict[str, Any]:
@@ -152,7 +152,7 @@ def upgrade_the_manager_during_a_failover(world: World) -> None:
     for vmid in (PENDING, FAILED):
         assert_mark(world, "n1", vmid, FIRST)
     replicate(world, "n1", "n2", FAILED)
-    world.cluster.until_gone("n1", f"/etc/pve/ha/failover/{FAILED}", timeout_s=WAIT_S)
+    world.cluster.until("n1", f"grep -qv failovers /etc/pve/copies/{FAILED}", WAIT_S)
 
 
 def migrate_in_both_directions(world: World) -> None:
@@ -168,7 +168,6 @@ def upgrade_the_last_node(world: World) -> None:
     cluster = world.cluster
     upgrade(world, "n2", TRAVELLER)
     for vmid, primary in ((TRAVELLER, "n2"), (PENDING, "n1"), (FAILED, "n1")):
-        cluster.until("n1", f"test -e /etc/pve/copies/{vmid}", WAIT_S)
         assert json.loads(cluster.run_ok("n1", "cat", f"/etc/pve/copies/{vmid}"))["primary"] == primary
 
 

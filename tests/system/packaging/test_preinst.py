@@ -82,8 +82,8 @@ def test_the_script_and_the_daemons_agree_on_the_oldest_version() -> None:
     ("versions", "named"),
     [
         (("0.2.0", "0.2.0", "0.2.0"), "n2 (0.2.0), n3 (0.2.0)"),
-        (("0.4.0", "0.5.0", "0.3.0"), "n3 (0.3.0)"),
-        (("0.4.0", "0.1.0", ""), "n2 (0.1.0), n3 (unknown version)"),
+        (("0.5.0", "0.6.0", "0.4.0"), "n3 (0.4.0)"),
+        (("0.5.0", "0.1.0", ""), "n2 (0.1.0), n3 (unknown version)"),
     ],
 )
 def test_armed_ha_beside_old_nodes_is_refused(host: Host, versions: tuple[str, ...], named: str) -> None:
@@ -93,7 +93,7 @@ def test_armed_ha_beside_old_nodes_is_refused(host: Host, versions: tuple[str, .
     assert f"Too old: {named}." in message and "'ha-manager crm-command disarm-ha freeze'" in message
 
 
-@pytest.mark.parametrize("versions", [("0.2.0",), ("0.4.0",) * 3, ("0.2.0", "0.4.0", "0.10.0")])
+@pytest.mark.parametrize("versions", [("0.2.0",), ("0.5.0",) * 3, ("0.2.0", "0.5.0", "0.10.0")])
 def test_armed_ha_without_an_old_neighbour_is_accepted(host: Host, versions: tuple[str, ...]) -> None:
     host.form(*versions)
     host.write(ARMED | {version_file_path("removed"): render_version_file(Advertised("0.1.0"))})
@@ -127,4 +127,4 @@ def test_an_old_ha_node_must_start_its_store_first(host: Host) -> None:
     (host.root / "corosync").mkdir()
     (host.root / "corosync/authkey").touch()
     assert "systemctl start pve-cluster" in host.refusal("0.2.0")
-    assert host.refusal("0.2.0", lrm_is_enabled=False) == host.refusal("0.4.0") == ""
+    assert host.refusal("0.2.0", lrm_is_enabled=False) == host.refusal("0.5.0") == ""

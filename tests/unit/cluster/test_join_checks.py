@@ -23,7 +23,7 @@ class Cluster:
             {"name": f"n{number}", "ring0_addr": f"192.0.2.{number}", "pve_fp": "AA"} for number in (1, 2)
         ]
         self.answers: dict[str, object] = {
-            "/version": {"repoid": b"0.4.0".hex()},
+            "/version": {"repoid": b"0.5.0".hex()},
             "/cluster/config/apiversion": 1,
             "/cluster/config/join": {"nodelist": rows},
             "/cluster/config/qdevice": {},
@@ -71,7 +71,7 @@ async def test_a_node_uses_the_protocol_version_of_the_cluster(version: int) -> 
 
 async def test_a_cluster_before_the_previous_release_is_refused() -> None:
     cluster = Cluster(**{"/version": {"repoid": b"0.2.0".hex()}})
-    assert "n1 has Kvorum 0.2.0, and this node needs 0.4" in await refusal(cluster, {0: "192.0.2.3"})
+    assert "n1 has Kvorum 0.2.0, and this node needs 0.5" in await refusal(cluster, {0: "192.0.2.3"})
 
 
 async def test_all_reasons_are_named_at_once() -> None:

@@ -121,7 +121,8 @@ def test_a_node_advertises_each_feature_once_and_keeps_those_of_released_version
 @pytest.mark.parametrize(
     ("version", "online", "named"),
     [
-        ("0.4.0", True, ""),
+        ("0.5.0", True, ""),
+        ("0.4.0", True, "n2 has 0.4.0. Upgrade n2."),
         ("0.10.0", False, ""),
         ("", True, ""),
         ("0.2.0", True, "n2 has 0.2.0. Upgrade n2."),
@@ -131,5 +132,5 @@ def test_a_node_advertises_each_feature_once_and_keeps_those_of_released_version
 )
 def test_a_node_before_the_previous_release_is_too_old(version: str, online: bool, named: str) -> None:
     message = NodeVersions([NodeVersion("n2", online, Advertised(version))]).too_old_message("Migration")
-    assert message.startswith(f"Migration needs Kvorum 0.4 or later on all nodes; {named}") == bool(named)
+    assert message.startswith(f"Migration needs Kvorum 0.5 or later on all nodes; {named}") == bool(named)
     assert bool(message) == bool(named)

@@ -100,7 +100,7 @@ async def api(tmp_path: Path) -> Api:
     for vmid, text in GUESTS.items():
         await store.write(config_path("n1", vmid), text)
     for node in ("n2", "n3"):
-        await store.write(version_file_path(node), render_version_file(own_advertised("0.4.0")))
+        await store.write(version_file_path(node), render_version_file(own_advertised("0.5.0")))
     return Api(store, tmp_path)
 
 
@@ -160,7 +160,7 @@ async def test_a_guest_that_ha_cannot_manage_is_refused(
 
 async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
     await api.store.write(version_file_path("n3"), render_version_file(Advertised("0.1.0")))
-    with pytest.raises(KvorumError, match=r"0\.4 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
+    with pytest.raises(KvorumError, match=r"0\.5 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
         await api("POST", "resources", sid="100")
 
 

@@ -16,6 +16,9 @@ from typing import Any
 
 import pytest
 
+from kvorum import __version__
+from kvorum.core.features import OLDEST_PEER, version_key
+
 HERE = Path(__file__).parent
 SOURCE = HERE.parents[2] / "src" / "kvorum"
 RELEASED = sorted(HERE.glob("released-*.json.xz"))
@@ -139,8 +142,10 @@ def test_all_methods_and_commands_of_a_release_are_still_there(released: Path) -
     assert list(missing(read(released), current_interfaces())) == []
 
 
-def test_there_is_a_list_and_it_is_not_empty() -> None:
-    assert RELEASED
+def test_the_previous_release_has_a_list_and_no_list_is_empty() -> None:
+    major, minor, *_ = version_key(__version__)
+    assert minor == 0 or version_key(OLDEST_PEER) == (major, minor - 1)
+    assert HERE / f"released-{OLDEST_PEER}.0.json.xz" in RELEASED
     assert all(len(read(path)["methods"]) > 300 and read(path)["commands"]["qm"] for path in RELEASED)
 
 
