@@ -1,0 +1,20 @@
+"""Gives the VMs of tests and benchmarks the disks that most users have: with an iothread, and with trims."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+CONTROLLER = "virtio-scsi-single"
+DISK_OPTIONS = "discard=on,iothread=1"
+
+
+def typical(settings: Mapping[str, object]) -> dict[str, object]:
+    """Returns a VM's settings with the typical controller and options, unless they name their own."""
+    result = {"scsihw": CONTROLLER, **settings}
+    buses = "virtio|scsi" if result["scsihw"] == CONTROLLER else "virtio"
+    for key, value in settings.items():
+        if re.fullmatch(rf"({buses})\d+", key) and not re.search("cdrom|cloudinit", disk := str(value)):
+            missing = [each for each in DISK_OPTIONS.split(",") if f",{each.split('=')[0]}=" not in disk]
+            result[key] = ",".join([disk, *missing])
+    return result
