@@ -13,7 +13,7 @@ import contextlib
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -31,6 +31,11 @@ FLUSH_BYTES = 256 << 20
 """The most that is written between two flushes, so that a flush meets NBD's deadline on a slow storage."""
 _SMALLEST_BYTES = 64 << 10
 """The size of the writes on a slow link. A smaller write counts as this much, because it may cost a seek."""
+_HOLE_BYTES = 128 << 10
+"""A shorter hole is treated as data, because asking for it costs as much as reading it."""
+_ZEROING_BYTES = FLUSH_BYTES // WRITES
+"""The most that one request zeroes. A storage without holes must write all of it."""
+_ZEROES = bytes(PIECE_BYTES)
 _ANSWER_S = 1.0
 """Writes get smaller if their answers take longer. So even a slow link shows progress within the deadline."""
 
@@ -56,7 +61,7 @@ class Progress:
     """The offset up to which the copy has got."""
     flushed: int = 0
     """The ``position`` at the last flush."""
-    read_bytes: int = 0
+    done_bytes: int = 0
     sent_bytes: int = 0
     """Zeroes don't count."""
     stop: threading.Event = field(default_factory=threading.Event)
@@ -75,7 +80,7 @@ class Writer:
         """The size and the time of each write."""
         self._unflushed_bytes, self._flushed_at = 0, time.monotonic()
 
-    def write(self, offset: int, data: bytes | memoryview) -> None:
+    def write(self, offset: int, data: bytes | bytearray | memoryview) -> None:
         """Send data, without waiting until it has arrived."""
         rest = memoryview(data)
         while part := rest[: self._write_bytes]:
@@ -107,13 +112,19 @@ class Writer:
         self._unflushed_bytes, self._flushed_at = 0, time.monotonic()
 
 
-def pieces(ranges: Iterable[Extent]) -> list[Extent]:
-    """Returns the ranges in parts of at most ``PIECE_BYTES``."""
-    return [
-        Extent(offset, min(PIECE_BYTES, each.offset + each.length - offset), True)
-        for each in ranges
-        for offset in range(each.offset, each.offset + each.length, PIECE_BYTES)
-    ]
+def _pieces(disk: NbdClient, whole: Extent, piece_bytes: int) -> Iterator[Extent]:
+    """Yields the holes of a range, and the data between them in pieces of at most ``piece_bytes``."""
+
+    def data_until(stop: int) -> list[Extent]:
+        return [Extent(at, min(piece_bytes, stop - at), True) for at in range(start, stop, piece_bytes)]
+
+    start, end = whole.offset, whole.offset + whole.length
+    for part in disk.extents(start, end) if whole.length >= _HOLE_BYTES else ():
+        if not part.data and part.length >= _HOLE_BYTES:
+            yield from data_until(part.offset)
+            yield part
+            start = part.offset + part.length
+    yield from data_until(end)
 
 
 def copy_ranges(
@@ -126,23 +137,30 @@ def copy_ranges(
     is_empty: bool = False,
     flush: bool = True,
 ) -> None:
-    """Copy sorted ranges of a disk. Blocks, and raises ``NbdError``.
+    """Copy sorted ranges of a disk, without reading their holes. Blocks, and raises ``NbdError``.
 
     ``pace`` waits until a number of bytes may be sent. A target that ``is_empty`` gets no zeroes, which would
     fill an LVM thin pool. Without ``flush``, the last writes have arrived, but are not durable.
     """
     with source.open() as disk, target.open() as destination:
         writer = Writer(destination, progress)
-        for offset, data in disk.read_ahead(pieces(ranges)):
+        pieces = [piece for each in ranges for piece in _pieces(disk, each, PIECE_BYTES)]
+        reads = disk.read_ahead([piece for piece in pieces if piece.data])
+        for piece in pieces:
             if progress.stop.is_set():
                 return
-            progress.read_bytes += len(data)
-            if data != bytes(len(data)):
-                pace(len(data))
-                writer.write(offset, data)
+            if piece.data and not _ZEROES.startswith(data := next(reads)[1]):
+                pace(piece.length)
+                writer.write(piece.offset, data)
             elif not is_empty:
-                writer.zero(offset, len(data))
-            writer.advance(offset + len(data))
+                # The target's own holes are left alone: qcow2 would allocate tables for their zeroes.
+                for part in [piece] if piece.data else _pieces(destination, piece, _ZEROING_BYTES):
+                    if progress.stop.is_set():
+                        return
+                    if part.data:
+                        writer.zero(part.offset, part.length)
+            progress.done_bytes += piece.length
+            writer.advance(piece.offset + piece.length)
         if flush:
             writer.flush()
         else:

@@ -147,43 +147,39 @@ class NbdClient:
         chunks = list(self._chunks(offset, length))
         while len(self._connections) < min(MAX_CONNECTIONS, len(chunks)):
             self._connections.append(_Connection(self._path, self.export, self._context))
-        parts: list[bytes | bytearray] = []
-        for first in range(0, len(chunks), MAX_CONNECTIONS):
-            batch = chunks[first : first + MAX_CONNECTIONS]
-            for connection, chunk in zip(self._connections, batch, strict=False):
-                connection.send(_READ, *chunk)
-            parts += [connection.receive() for connection, _ in zip(self._connections, batch, strict=False)]
-        return b"".join(parts)
+        return b"".join(self.read_chunks([Extent(offset, length, True)]))
 
-    def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
+    def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytearray]]:
         """Yields the offset and the data of each range in ``ranges``, and requests later data in advance.
 
-        Each range is held in memory, so it should be a few MiB at most. Do not use the client for anything
-        else until the last range has been yielded.
+        **The next range may overwrite the data,** because new memory costs more than the read. A range should
+        be a few MiB at most. Do not use the client for anything else until the last range has been yielded.
         """
-        answers = self.read_chunks(ranges)
+        answering, data = self._request_ahead(ranges), bytearray()
         for extent in ranges:
-            yield extent.offset, b"".join([next(answers) for _ in self._chunks(extent.offset, extent.length)])
+            if len(data) != extent.length:
+                data = bytearray(extent.length)
+            for offset, length in self._chunks(extent.offset, extent.length):
+                next(answering).receive(memoryview(data)[offset - extent.offset :][:length])
+            yield extent.offset, data
 
     def read_chunks(self, ranges: Sequence[Extent]) -> Iterator[bytes | bytearray]:
-        """Like ``read_ahead``, for ranges of any length. Yields the data of each request, without a copy."""
-        chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
+        """Like ``read_ahead``, for ranges of any length. Yields the data of each request in new memory."""
+        return (connection.receive() for connection in self._request_ahead(ranges))
+
+    def _request_ahead(self, ranges: Sequence[Extent]) -> Iterator[_Connection]:
+        """Yields the connection on which each chunk arrives. The caller must receive it before it goes on."""
         count = sum(-(-extent.length // self._read_bytes) for extent in ranges)
         while len(self._connections) < min(MAX_CONNECTIONS, count // _CHUNKS_PER_CONNECTION):
             self._connections.append(_Connection(self._path, self.export, self._context))
-        in_flight = deque[_Connection]()
-
-        def request_next(connection: _Connection) -> None:
-            if chunk := next(chunks, None):
-                connection.send(_READ, *chunk)
-                in_flight.append(connection)
-
-        for connection in self._connections:
-            request_next(connection)
-        while in_flight:
-            data = (connection := in_flight.popleft()).receive()
-            request_next(connection)
-            yield data
+        connections, in_flight = itertools.cycle(self._connections), deque[_Connection]()
+        for extent in ranges:
+            for chunk in self._chunks(extent.offset, extent.length):
+                if len(in_flight) == len(self._connections):
+                    yield in_flight.popleft()
+                in_flight.append(next(connections))
+                in_flight[-1].send(_READ, *chunk)
+        yield from in_flight
 
     def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write ``data`` at ``offset`` and wait for the answer. The data is durable only after ``flush``."""
@@ -269,7 +265,6 @@ class NbdClient:
             self._connections.append(_Connection(self._path, self.export, self._context))
         connection = self._connections[self._next_writer]
         self._next_writer = (self._next_writer + 1) % self._max_writes
-        connection.finish_write()
         connection.send(command, offset, length, data)
         connection.has_pending_write = True
 
@@ -334,6 +329,7 @@ class _Connection:
 
     def send(self, command: int, offset: int, length: int, data: bytes | memoryview = b"") -> None:
         """Send a request. Call ``receive`` next. Raises ``NbdError``."""
+        self.finish_write()
         self._cookie += 1
         self._request = (command, offset, length)
         try:
@@ -350,10 +346,10 @@ class _Connection:
             self.has_pending_write = False
             self.receive()
 
-    def receive(self) -> bytes | bytearray:
-        """Read the answer to the last request that was sent. Raises ``NbdError``."""
+    def receive(self, into: memoryview | None = None) -> bytes | bytearray:
+        """Returns the answer to the last request, or puts its data ``into`` a buffer. Raises ``NbdError``."""
         try:
-            answer = self._answer(*self._request)
+            answer = self._answer(*self._request, into)
             self._server.answered_at = time.monotonic()
             return answer
         except OSError as error:
@@ -364,27 +360,31 @@ class _Connection:
         message = f"disk '{self.export}' can no longer be {verb}: {_reason(error)}"
         return NbdError(message, self._path, error.errno or 0)
 
-    def _answer(self, command: int, offset: int, length: int) -> bytes | bytearray:
-        data = bytearray(length) if command == _READ else bytearray()
+    def _answer(self, command: int, offset: int, length: int, into: memoryview | None) -> bytearray:
+        data = bytearray(length if command == _READ and into is None else 0)
+        view = into or memoryview(data if command == _READ else b"")
         error_code = 0
         while True:
-            (magic,) = struct.unpack(">I", self._receive(4))
+            head = self._receive(16)  # a chunk's head is 4 bytes longer than a simple reply
+            magic, flags, kind = struct.unpack_from(">IHH", head)
             if magic == _SIMPLE_MAGIC:
-                error_code, _ = struct.unpack(">IQ", self._receive(12))
-                if not error_code and command == _READ:
-                    return self._receive(length)
+                if not (error_code := int.from_bytes(head[4:8])):
+                    self._receive_into(view)
                 break
             if magic != _CHUNK_MAGIC:
                 raise NbdError(f"the NBD server of disk '{self.export}' sent an unexpected answer")
-            flags, kind, _, size = struct.unpack(">HHQI", self._receive(16))
-            if kind & _ERROR:
-                error_code = int(struct.unpack(">I", self._receive(size)[:4])[0]) or errno.EIO
-            elif kind == _DATA:
-                (position,) = struct.unpack(">Q", self._receive(8))
-                self._receive_into(memoryview(data)[position - offset : position - offset + size - 8])
+            if kind == _DATA:
+                size, position = struct.unpack(">IQ", self._receive(12))
+                self._receive_into(view[position - offset :][: size - 8])
+            elif kind == _HOLE:
+                _, position, size = struct.unpack(">IQI", self._receive(16))
+                hole = view[position - offset :][:size]
+                hole[:] = bytes(len(hole))
             else:
-                payload = self._receive(size)  # holes stay zeroes
-                if kind == _STATUS:
+                payload = self._receive(int.from_bytes(self._receive(4)))
+                if kind & _ERROR:
+                    error_code = int.from_bytes(payload[:4]) or errno.EIO
+                elif kind == _STATUS and command != _READ:
                     data += payload[4:]
             if flags & _DONE:
                 break

@@ -128,7 +128,6 @@ async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeN
             may_end.wait()
             raise NbdError("the copy was interrupted")
 
-    cluster.patch.setattr("kvorum.replication.transfer.ranges.THREADS", 1)
     cluster.patch.setattr("kvorum.blocks.copier.FLUSH_S", 0.0)
     cluster.patch.setattr(RateLimiter, "wait", wait)
     await start(cluster)

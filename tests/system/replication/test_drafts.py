@@ -78,7 +78,6 @@ async def test_a_first_copy_goes_on_without_a_comparison(
     with monkeypatch.context() as patch:
         hurry()
         patch.setattr(copier, "FLUSH_S", 0.0)
-        patch.setattr(ranges, "THREADS", 1)
         patch.setattr(ranges, "MAX_THREADS", 1)
         patch.setattr(RateLimiter, "wait", lambda limiter, size: pieces.acquire())
         run = asyncio.create_task(replication.run())

@@ -18,7 +18,7 @@ _WINDOW_BYTES = 256 << 20
 _ZEROES = bytes(BLOCK_BYTES)
 
 
-def runs(new: bytes, old: bytes) -> Iterator[Extent]:
+def runs(new: bytes | bytearray, old: bytes | bytearray) -> Iterator[Extent]:
     """Yields where two equally long texts differ. ``data`` is false where ``new`` has only zeroes."""
 
     def kind(offset: int) -> bool | None:
@@ -61,7 +61,7 @@ def copy(
                 for run in runs(after, before[0] if before else bytes(len(after))):
                     if run.data:
                         limiter.wait(run.length)
-                        writer.write(offset + run.offset, after[run.offset : run.offset + run.length])
+                        writer.write(offset + run.offset, memoryview(after)[run.offset :][: run.length])
                     else:
                         writer.zero(offset + run.offset, run.length)
                 writer.advance(offset + len(after))
@@ -94,7 +94,7 @@ def _pieces_with_data(disk: NbdClient, start: int, end: int) -> set[int]:
     return _pieces_of((each.offset, each.length) for each in extents if each.data)
 
 
-def _read(disk: NbdClient, offsets: Sequence[int], end: int) -> Iterator[bytes]:
+def _read(disk: NbdClient, offsets: Sequence[int], end: int) -> Iterator[bytes | bytearray]:
     """Yields the pieces at these offsets, of which the last stops at ``end``. Holes are not read."""
     if not offsets:
         return
@@ -104,4 +104,5 @@ def _read(disk: NbdClient, offsets: Sequence[int], end: int) -> Iterator[bytes]:
     pieces = disk.read_ahead(ranges)
     for offset in offsets:
         length = min(PIECE_BYTES, end - offset)
-        yield next(pieces)[1].ljust(length, b"\0") if offset in with_data else zeroes[:length]
+        data = next(pieces)[1] if offset in with_data else zeroes[:length]
+        yield data if len(data) == length else data.ljust(length, b"\0")

@@ -52,6 +52,7 @@ async def connect_nbd(
                 "server": address,
                 "export": export(key),
                 "read-only": read_only,
+                "discard": "unmap",  # otherwise zeroes take space
                 **credentials,
             }
             for key in keys

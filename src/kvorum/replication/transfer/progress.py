@@ -57,13 +57,13 @@ class Progress:
     """The disks that have got a new volume."""
     remainders: dict[str, Remainder] = field(default_factory=dict)
     """The disks of the draft, by key."""
-    copies: dict[str, Sequence[copier.Progress]] = field(default_factory=dict)
-    """The threads that send each disk."""
+    copies: dict[str, copier.Progress] = field(default_factory=dict)
+    """How far each disk is sent."""
 
     @property
     def sent(self) -> int:
         """The part of ``to_send`` that is done."""
-        return sum(each.read_bytes for threads in self.copies.values() for each in threads)
+        return sum(each.done_bytes for each in self.copies.values())
 
     @property
     def percent(self) -> int:
@@ -116,7 +116,7 @@ class Progress:
     async def _draft(self, point: str) -> Draft:
         suspects, unsent = {}, {}
         for key, each in self.remainders.items():
-            flushed = min((thread.flushed for thread in self.copies.get(key, ())), default=0)
+            flushed = self.copies[key].flushed if key in self.copies else 0
             unsent[key] = each.to_send - all_blocks(flushed - flushed % BLOCK_BYTES)
             suspects[key] = unsent[key] | each.comparison.rest if each.comparison else unsent[key]
 
