@@ -119,7 +119,7 @@ async def test_nothing_leads_a_container_to_an_old_node(cluster: ThreeNodes) -> 
         ("/cluster/replication", {**JOB, "id": "201-0", "target": "n3"}),
         ("/cluster/ha/resources", {"sid": "ct:200"}),
     ):
-        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4"):
+        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
             await cluster.call("POST", path, parameters)
 
 

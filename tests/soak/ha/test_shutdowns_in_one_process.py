@@ -104,7 +104,7 @@ async def test_no_node_writes_a_waiver_that_an_old_manager_would_ignore(
     await three_nodes["n3"].kill()
     old = Advertised("0.2.0", ("high-availability",))
     await three_nodes.store.write(version_file_path("n3"), render_version_file(old))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4 or later on all nodes"):
+    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5 or later on all nodes"):
         await three_nodes.call("POST", SHUTDOWN)
     await three_nodes["n2"].stop_ha()
     assert is_armed(three_nodes["n1"]) and not waivers.read(three_nodes.store, NAMES)

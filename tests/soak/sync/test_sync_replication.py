@@ -126,7 +126,7 @@ async def test_the_mode_is_refused_or_explained_where_it_cannot_keep_its_promise
     store.set_membership(membership)
     await cluster["n3"].kill()
     await store.write(path, render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4"):
+    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
         await world.add_job()
     await cluster["n3"].boot()
 

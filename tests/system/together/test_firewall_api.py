@@ -190,7 +190,7 @@ async def test_the_firewall_stays_off_beside_an_older_node(three_nodes: ThreeNod
     await three_nodes["n3"].kill()
     old = features.Advertised("0.3.0", ())
     await three_nodes.store.write(features.version_file_path("n3"), features.render_version_file(old))
-    with pytest.raises(KvorumError, match=r"The firewall needs Kvorum 0\.4"):
+    with pytest.raises(KvorumError, match=r"The firewall needs Kvorum 0\.5"):
         await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
     await three_nodes.store.write(CLUSTER_FILE, ON)
     await until(lambda: text(three_nodes, stored.CONSENT_FILE))

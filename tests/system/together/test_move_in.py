@@ -195,7 +195,7 @@ async def test_a_move_needs_root_quorum_and_new_nodes_and_can_be_cancelled(three
     with pytest.MonkeyPatch.context() as patch:
         old = NodeVersions([NodeVersion("n3", True, Advertised("0.3.0", ()))])
         patch.setattr(node_versions, "node_versions", lambda store: old)
-        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4"):
+        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
             await cluster.call("POST", MOVE, source)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cluster["n1"].store, "transact", lambda *given, **named: _lose_quorum())

@@ -25,7 +25,7 @@ async def test_ha_migration_and_replication_wait_for_an_old_node_that_is_off(
     await cluster.replicate(100, "n2")
     await cluster["n3"].kill()
     await record(cluster, Advertised("0.2.0", ()))
-    named = r"needs Kvorum 0\.4 or later on all nodes; n3 is off and last had 0\.2\.0\. Upgrade n3"
+    named = r"needs Kvorum 0\.5 or later on all nodes; n3 is off and last had 0\.2\.0\. Upgrade n3"
 
     for path, parameters in (
         ("/cluster/ha/resources", {"sid": "vm:101"}),

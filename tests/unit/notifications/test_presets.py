@@ -151,7 +151,7 @@ async def test_a_preset_waits_until_all_nodes_can_send_it() -> None:
     node, members = Node(), (Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.2", True))
     node.store.set_membership(Membership("test", members, True, 1))
     await node.store.write(version_file_path("n2"), render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.4 or later on all nodes; n2 has 0\.3\.0"):
+    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5 or later on all nodes; n2 has 0\.3\.0"):
         await node.add("ntfy", topic="a")
 
 

@@ -122,7 +122,7 @@ async def test_a_key_needs_the_feature_on_all_nodes(world, server):
     await ask(world, "POST", "/storage", server.settings())
     members = (Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.2", False))
     world.store.set_membership(Membership("c", members, True, 2))
-    with pytest.raises(KvorumError, match=r"Encryption on a Proxmox Backup Server needs Kvorum 0\.4"):
+    with pytest.raises(KvorumError, match=r"Encryption on a Proxmox Backup Server needs Kvorum 0\.5"):
         await ask(world, "PUT", "/storage/pbs", {"encryption-key": "autogen"})
 
 

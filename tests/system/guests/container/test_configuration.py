@@ -235,7 +235,7 @@ async def test_no_container_is_created_beside_an_old_node(world: World) -> None:
     world.store.set_membership(Membership("c", members, True, 2))
     await world.store.write(version_file_path("n2"), render_version_file(Advertised("0.3.0", ())))
     with pytest.raises(
-        KvorumError, match=r"container needs Kvorum 0\.4 or later on all nodes; n2 has 0\.3\.0"
+        KvorumError, match=r"container needs Kvorum 0\.5 or later on all nodes; n2 has 0\.3\.0"
     ):
         await world.create()
 
