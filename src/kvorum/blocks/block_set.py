@@ -67,13 +67,6 @@ class BlockSet:
                     return
                 yield start, end - start
 
-    def widened(self, unit_bytes: int) -> BlockSet:
-        """Returns the set with the whole of each aligned unit that it touches."""
-        return BlockSet.of(
-            (offset - offset % unit_bytes, -(-(offset % unit_bytes + length) // unit_bytes) * unit_bytes)
-            for offset, length in self.ranges()
-        )
-
     @property
     def size_bytes(self) -> int:
         """The size of all blocks together."""

@@ -39,7 +39,6 @@ async def attached(
         await manager.registry.read_all()
         incoming.attach(await attach_all(manager))
         stack.push_async_callback(manager.detach)
-        stack.push_async_callback(manager.starter.tracker.close)
         stack.push_async_callback(incoming.close)
         found.note(manager.all_qemus())
         if isinstance(manager.starter.resources, SystemHostResources):

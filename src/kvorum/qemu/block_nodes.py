@@ -25,8 +25,6 @@ from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.sync_nodes import Node, Part, raw
 from kvorum.storage.images.protocol import RbdAddress
 
-LOG_FILTER = "log-filter-"
-"""The prefix of the filter above a replicated disk and its switch (``tracking.intent_log``)."""
 _SWITCH = "sync-"
 _DEVICES = {"efidisk0": "/machine/system.flash1"}
 
@@ -111,7 +109,7 @@ def set_drive_arguments(key: str, node: str) -> dict[str, object]:
 
 
 async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping[str, Any]]:
-    """Returns the ``inserted`` entry of ``query-block`` for each disk in ``keys``, below a switch or a log.
+    """Returns the ``inserted`` entry of ``query-block`` for each disk in ``keys``, below its switch.
 
     Raises ``GuestError`` if QEMU lacks one of the disks.
     """
@@ -123,9 +121,6 @@ async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping
             disk = (await query_nodes(monitor)).get(node_name(key))
         if disk is not None and disk["node-name"].startswith(_SWITCH):
             disk = (await query_nodes(monitor))[disk["node-name"].removeprefix(_SWITCH)]
-        if disk is not None and disk["node-name"].startswith(LOG_FILTER):
-            nodes = await query_nodes(monitor)
-            disk = nodes[disk_node(nodes, key)]
         if disk is None:
             raise GuestError(
                 f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"

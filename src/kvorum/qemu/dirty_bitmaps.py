@@ -59,7 +59,7 @@ async def read(monitor: Monitor, node: Node, name: str) -> BlockSet:
     """Returns at least the blocks that a bitmap had when ``node`` was queried."""
     if not recording(node)[name]:
         return BlockSet()
-    with _in_memory(empty_images.Layout(size_of(node)).image()) as file:
+    with _in_memory(empty_images.image(size_of(node))) as file:
         async with _carrier(monitor, file) as carrier:
             actions = [
                 adding(carrier, _NAME, persistent=True),
@@ -81,32 +81,24 @@ async def read_periods(monitor: Monitor) -> dict[str, BlockSet]:
 
 
 async def load(monitor: Monitor, node: Node, name: str, blocks: BlockSet, period: str) -> None:
-    """Give a bitmap ``blocks``, and those of the node's bitmap ``period``. It is begun if it is missing."""
+    """Begin a bitmap that has ``blocks``, and those of the node's bitmap ``period``."""
     disk = node["node-name"]
     with _in_memory(empty_images.with_bitmap(_NAME, blocks, size_of(node))) as file:
         async with _carrier(monitor, file) as carrier:
-            actions = [] if name in recording(node) else [adding(disk, name)]
-            actions.append(merging(disk, name, {carrier: _NAME, disk: period}))
+            actions = [adding(disk, name), merging(disk, name, {carrier: _NAME, disk: period})]
             await monitor.execute("transaction", {"actions": actions})
 
 
 @contextlib.asynccontextmanager
-async def passing(monitor: Monitor, descriptor: int) -> AsyncIterator[dict[str, object]]:
-    """Yield the options of a ``file`` node, with which QEMU can open a descriptor within the block."""
-    number = _FIRST_FD_SET + secrets.randbelow(1 << 30)
-    await monitor.send_fd(descriptor, "add-fd", {"fdset-id": number})
+async def _carrier(monitor: Monitor, file: IO[bytes]) -> AsyncIterator[str]:
+    name, number = CARRIER + secrets.token_hex(4), _FIRST_FD_SET + secrets.randbelow(1 << 30)
+    options = {"driver": "file", "filename": f"/dev/fdset/{number}", "locking": "off"}
+    await monitor.send_fd(file.fileno(), "add-fd", {"fdset-id": number})
     try:
-        yield {"driver": "file", "filename": f"/dev/fdset/{number}", "locking": "off"}
+        await monitor.execute("blockdev-add", {"driver": "qcow2", "node-name": name, "file": options})
     finally:
         with contextlib.suppress(QmpError):
             await monitor.execute("remove-fd", {"fdset-id": number})
-
-
-@contextlib.asynccontextmanager
-async def _carrier(monitor: Monitor, file: IO[bytes]) -> AsyncIterator[str]:
-    name = CARRIER + secrets.token_hex(4)
-    async with passing(monitor, file.fileno()) as options:
-        await monitor.execute("blockdev-add", {"driver": "qcow2", "node-name": name, "file": options})
     try:
         yield name
     finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from kvorum.qemu.process import Process
@@ -44,9 +43,6 @@ class DiskHost(Protocol):
 
     async def root_node(self, key: str) -> str:
         """Returns the block node that QEMU's commands for a disk's snapshots must name."""
-
-    def inserting_filter(self, key: str) -> AbstractAsyncContextManager[None]:
-        """Get a disk ready for a filter, which the block puts above it."""
 
     async def keep_bitmaps(self, *, may_wait: bool) -> None:
         """Have the ``PERIOD`` bitmaps read at QEMU's orderly end, for which QEMU ``may_wait``."""

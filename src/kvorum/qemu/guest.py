@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -176,14 +176,6 @@ class RunningGuest:
     async def root_node(self, key: str) -> str:
         """Returns a disk's block node, after removing its switch."""
         return await block_nodes.uncovered(self.monitor, key)
-
-    @contextlib.asynccontextmanager
-    async def inserting_filter(self, key: str) -> AsyncIterator[None]:
-        """QEMU can't put a switch below a filter later."""
-        async with self.rewiring:
-            if self.record.synchronous:
-                await block_nodes.add_switches(self.monitor, [key])
-        yield
 
     async def keep_bitmaps(self, *, may_wait: bool) -> None:
         """Let QEMU outlive its guest."""

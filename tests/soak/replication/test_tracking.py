@@ -12,9 +12,6 @@ from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world_fix
 from three_nodes import until
 
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu import block_nodes
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync import source
 
 # ruff: noqa: F811
@@ -22,7 +19,7 @@ JOB = "/cluster/replication/100-0"
 
 
 @pytest.mark.parametrize("mode", ["async", "sync"])
-async def test_every_device_keeps_its_log_through_operations_while_the_guest_writes(world, mode):
+async def test_every_device_has_no_filter_between_runs_through_operations_while_the_guest_writes(world, mode):
     cluster, new = world.cluster, "local:0.01,format=qcow2"
     more = {
         "virtio2": f"{new},iothread=1",
@@ -46,7 +43,7 @@ async def test_every_device_keeps_its_log_through_operations_while_the_guest_wri
         await world.witness.sees_writes(cluster.node_of(100))
         await cluster.run_replication(100)
         used = await cluster[cluster.node_of(100)].service(GuestManager).require_qemu(100).used_nodes()
-        assert all(name.startswith((block_nodes.LOG_FILTER, "point-")) for name in used), path
+        assert all(name.startswith(("drive-", "sync-", "point-")) for name in used), path
     await cluster["n2"].kill()
     await cluster["n2"].boot()
     await world.operate("POST", "status/start")
@@ -67,7 +64,7 @@ async def test_a_write_right_after_a_stop_in_sync_reaches_the_replica(world):
     await disk.replicates_reading(3 * DATA_MIB)
 
 
-async def test_a_crash_after_data_was_zeroed_is_verified_and_leaves_no_copy(disk):
+async def test_a_crash_after_data_was_zeroed_leaves_no_copy(disk):
     cluster = disk.cluster
     await disk.create()
     await disk.write(2, 3)
@@ -75,9 +72,8 @@ async def test_a_crash_after_data_was_zeroed_is_verified_and_leaves_no_copy(disk
     await disk.write(0, 3)
     await cluster["n1"].kill()
     await cluster["n1"].boot()
-    await disk.replicates_reading(20)
+    await disk.replicates_reading(2 * DATA_MIB + 4)
     await copies(cluster, ("replica", "n2"))
-    assert verified.read(cluster.store, jobs(cluster.store)["100-0"]).asked_for
 
 
 async def test_a_new_disk_with_an_old_name_has_not_gone_back(disk):

@@ -83,7 +83,7 @@ async def test_changes_outlast_a_stop_and_a_power_cut(cluster: ThreeNodes) -> No
     await cluster["n1"].kill()
     await cluster["n1"].boot()
     record = await cluster["n1"].service(GuestManager).starter.tracker.settled(200)
-    assert all(changes.is_estimate for changes in record.disks["rootfs"].since.values())
+    assert not record.disks["rootfs"].since
     await cluster.call("PUT", "/cluster/replication/200-0", {"disable": 0})
     await cluster.run("POST", "/nodes/n1/lxc/200/migrate", {"target": "n2"})
     await power(cluster, "start")

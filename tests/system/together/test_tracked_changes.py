@@ -49,6 +49,10 @@ class Disk:
         return self.cluster[self.cluster.node_of(100)].service(GuestManager).require_running(100)
 
     @property
+    def tracker(self):
+        return self.cluster[self.cluster.node_of(100)].service(GuestManager).starter.tracker
+
+    @property
     def image(self):
         return self.cluster.image(self.cluster.node_of(100), self.cluster.config(100).disks["scsi0"].volume)
 
@@ -119,7 +123,9 @@ async def test_changes_outlast_orderly_ends_while_the_target_is_away(disk: Disk)
     await copies(cluster, ("replica", "n2"))
 
 
-async def test_a_power_cut_costs_the_logged_extents_and_leaves_nothing_behind(disk: Disk) -> None:
+async def test_a_power_cut_costs_one_comparison_that_finds_every_write_and_leaves_nothing_behind(
+    disk: Disk,
+) -> None:
     cluster = disk.cluster
     await disk.create()
     await disk.write(2, 3)
@@ -127,8 +133,9 @@ async def test_a_power_cut_costs_the_logged_extents_and_leaves_nothing_behind(di
     await disk.operate("PUT", "resize", disk="scsi0", size="+8M")
     await disk.write(3, 20)
     await cluster["n1"].kill()
+    disk.write_by_hand(4, 50)  # nothing on the node's system disk knows of this write
     await cluster["n1"].boot()
-    await disk.replicates_reading(20)
+    await disk.replicates_reading(2 * DATA_MIB + 4)
     await copies(cluster, ("replica", "n2"))
 
 
@@ -153,7 +160,7 @@ async def test_snapshots_hibernation_and_rollbacks_cost_what_has_changed(world: 
     subprocess.run(["qemu-io", "-rU", "-c", "read -q -P 4 30M 1M", disk.image], check=True)
 
 
-async def test_a_failover_and_an_offline_migration_cost_what_has_changed(disk: Disk) -> None:
+async def test_a_failover_costs_one_comparison_and_an_offline_migration_what_has_changed(disk: Disk) -> None:
     cluster = disk.cluster
     await disk.create()
     await disk.write(2, 3)
@@ -161,7 +168,7 @@ async def test_a_failover_and_an_offline_migration_cost_what_has_changed(disk: D
     await recover(cluster, (await copies(cluster, ("replica", "n2")))[0], **OFF)
     await disk.write(3, 20)
     await cluster["n1"].boot()
-    await disk.replicates_reading(24)
+    await disk.replicates_reading(2 * DATA_MIB + 4)
     await power(cluster, "stop")
     await disk.operate("POST", "migrate", target="n1")
     await power(cluster, "start")
@@ -178,6 +185,8 @@ async def test_a_primary_that_has_gone_back_leaves_the_replicas_last_point(disk:
     shutil.copy2(image, saved / "image")
     await cluster.write(100, 7)
     await cluster.run_replication(100)
+    if what == "content":  # before a crash, the guest itself might have written the older content
+        await power(cluster, "stop")
     await cluster["n1"].kill()
     (shutil.copyfile if what == "content" else os.replace)(saved / "image", image)
     if what == "node":
@@ -209,4 +218,4 @@ async def test_a_vm_that_stopped_in_sync_starts_in_sync_and_a_crash_hides_no_wri
     await cluster["n1"].boot()
     await until(lambda: world.state.is_marked)
     await power(cluster, "start")
-    await disk.replicates_reading(20)
+    await disk.replicates_reading(2 * DATA_MIB + 4)

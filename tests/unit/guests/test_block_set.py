@@ -25,9 +25,6 @@ def test_it_agrees_with_a_set_of_numbers(seed):
     assert numbers((a & b).ranges()) == numbers(first) & numbers(second)
     assert numbers((a - b).ranges()) == numbers(first) - numbers(second)
     assert {n for n in range(400) if n * BLOCK_BYTES + 5 in a} == numbers(first)
-    assert numbers(a.widened(1 << 20).ranges()) == {
-        n // 16 * 16 + i for n in numbers(first) for i in range(16)
-    }
     assert a.size_bytes == len(numbers(first)) * BLOCK_BYTES
     assert BlockSet.unpack(a.pack()) == a
     assert len(list(a.ranges())) == sum(n - 1 not in numbers(first) for n in numbers(first))

@@ -115,10 +115,6 @@ class Server:
         """Returns a volume's top node."""
         return top_node(key)
 
-    def inserting_filter(self, key: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """A volume is always ready."""
-        return contextlib.nullcontext()
-
     async def keep_bitmaps(self, *, may_wait: bool) -> None:
         """This QEMU always outlives its container."""
 

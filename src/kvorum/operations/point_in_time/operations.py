@@ -5,25 +5,22 @@ from __future__ import annotations
 import contextlib
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.references import distinct_references
-from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Participant
-from kvorum.lifecycle.container_runner import disk_host, volumes_of
+from kvorum.guests.gate import Kind, Operation, Participant
+from kvorum.lifecycle.container_runner import volumes_of
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.disk_host import DiskHost
 from kvorum.storage.names import owner
 
 _KEEP_CONTENT = frozenset({Kind.SNAPSHOT, Kind.DELETE_SNAPSHOT, Kind.RESIZE, Kind.TAKE_OVER})
 """These write to a stopped guest's volumes. They keep the content, or tell the tracker themselves."""
 _REPLACE_DISKS = frozenset({Kind.CREATE, Kind.RESTORE, Kind.DESTROY, Kind.REASSIGN_DISK, Kind.TEMPLATE})
-_BESIDE_LOGS = frozenset({Kind.START, Kind.BACKUP, Kind.CLOUDINIT, Kind.DEPART, Kind.DESTROY})
 
 
 class TrackedOperations(Participant):
-    """Takes the write-intent logs out of an operation's way, and vouches for its writes to closed volumes."""
+    """Vouches for an operation's writes to closed volumes."""
 
     def __init__(self, manager: GuestManager) -> None:
         self._manager, self._tracker = manager, manager.starter.tracker
@@ -32,13 +29,6 @@ class TrackedOperations(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         vmid, kind = operation.vmid, operation.kind
-        if (
-            kind not in _BESIDE_LOGS
-            and self._manager.gate.needs_disks(operation)
-            and (host := await self._host(vmid))
-        ):
-            with contextlib.suppress(QmpLost):
-                await self._tracker.end_logs(host)
         if operation.may_write:
             await self._void_borrowed(operation)
         if not self._is_closed(vmid):
@@ -63,10 +53,6 @@ class TrackedOperations(Participant):
             await self._tracker.begin_anew(vmid)
         elif is_checked:
             await self._tracker.restamp(vmid)
-        elif operation.kind.rules.uses_disks and (await self._tracker.record(vmid)).disks:
-            is_free = registry.lock(vmid) in (None, "", BACKUP_LOCK)
-            if is_free and (host := await self._host(vmid)):
-                await self._tracker.resume_logs(host)
 
     async def _void_borrowed(self, operation: Operation) -> None:
         """End the tracking of other guests' volumes to which this guest may write."""
@@ -77,12 +63,6 @@ class TrackedOperations(Participant):
                 await self._tracker.edit(
                     vmid, lambda record: record.only(lambda _, name: name not in volumes)
                 )
-
-    async def _host(self, vmid: int) -> DiskHost | None:
-        if (guest := self._manager.running(vmid)) is not None and not (guest.hang or guest.is_incoming):
-            with contextlib.suppress(GuestError):  # the operation says what is wrong
-                return await disk_host(self._manager, vmid)
-        return None
 
     def _is_closed(self, vmid: int) -> bool:
         is_container = self._manager.type_of(vmid) is GuestType.CONTAINER

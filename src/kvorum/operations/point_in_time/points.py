@@ -10,7 +10,7 @@ import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
@@ -89,8 +89,6 @@ class PointDisk:
     """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
     suffix: str = ""
     """Tells the export from that of the other reader."""
-    is_estimate: bool = False
-    """Whether the dirty bitmap is only a coarse superset of the changes, as after a crash."""
     is_snapshot: bool = False
     """Whether the disk is a storage's snapshot, so that the volume may meanwhile lose blocks by a trim."""
 
@@ -169,6 +167,7 @@ class _ActivePoint:
         self.guest = guest
         self.layer = layer
         self.reading = Reading("", "", point.id)
+        self.freezes = True
         self.changes: Mapping[str, Changes] = {}
         """What the tracker knows about each disk's changes since the reader's base."""
         self.has_begun = asyncio.Event()
@@ -249,10 +248,12 @@ class PointsInTime(Participant):
         base: str = "",
         history: int = 1,
         sends_nothing: bool = False,
+        freezes: bool = True,
     ) -> AsyncIterator[PointInTime]:
         """Provide a point in time: a frozen view of the guest's disks, readable inside the ``with`` block.
 
-        ``wanted`` selects disks; CD drives and cloud-init drives are always left out.
+        ``wanted`` selects disks; CD drives and cloud-init drives are always left out. ``freezes`` says
+        whether a VM's agent freezes its file systems. Those of a container are always frozen.
 
         ``tracker`` and ``base`` are for incremental reads. With a name in ``tracker``, QEMU records the
         guest's writes from now on. To read only what has changed, pass the same name next time, with this
@@ -267,7 +268,7 @@ class PointsInTime(Participant):
             await restart.wait()
         operation = Operation(Kind.READ_DISKS, vmid, origin, purpose)
         reading = Reading(tracker, base, "", history, sends_nothing)
-        async with self._open(await self._begin(operation, task_log, wanted, reading)) as point:
+        async with self._open(await self._begin(operation, task_log, wanted, reading, freezes)) as point:
             yield point
 
     @contextlib.asynccontextmanager
@@ -327,9 +328,10 @@ class PointsInTime(Participant):
         guest = self._manager.running(vmid)
         if guest is not None and not guest.hang and (host := await disk_host(self._manager, vmid)):
             await running.forget(host.monitor, list(host.drives), tracker)
-            async with self._changing[vmid]:
-                if not any(track.is_replicated for track in (await self.tracker.record(vmid)).disks.values()):
-                    await self.tracker.end_logs(host)
+
+    def expect_stale_nodes(self, vmids: Iterable[int]) -> None:
+        """Note the guests that an earlier daemon has left running. No reader may precede their clean-up."""
+        self._with_stale_nodes.update(vmids)
 
     async def remove_stale_nodes(self, guest: RunningGuest) -> None:
         """Remove the QEMU block nodes of any ``PointInTime`` that an earlier run of the daemon left behind.
@@ -337,22 +339,22 @@ class PointsInTime(Participant):
         Raises ``KvorumError``.
         """
         if not guest.record.incoming:
-            await self._end(guest)
             await self.tracker.attached(guest)
+            await self._end(guest)
 
     async def _sweep(self, task_log: Log | None) -> None:
         """Remove the block nodes that an earlier daemon has left in the QEMUs of containers."""
         guests = () if self._has_swept else self._manager.all_running(GuestType.CONTAINER)
         self._has_swept = True
-        self._with_stale_nodes |= {guest.vmid for guest in guests}
+        self.expect_stale_nodes(guest.vmid for guest in guests)
         for guest in guests:
             with contextlib.suppress(KvorumError):  # ``prepare`` tries again
                 if host := await disk_host(self._manager, guest.vmid):
-                    await self._end(host)
                     await self.tracker.attached(host)
+                    await self._end(host)
 
     async def _begin(
-        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, reading: Reading
+        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, reading: Reading, freezes: bool
     ) -> _ActivePoint:
         vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
         async with gate.hold(operation):
@@ -360,6 +362,7 @@ class PointsInTime(Participant):
             active = await self._new(vmid, purpose, layer)
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
             active.reading = reading._replace(point=active.point.id)
+            active.freezes = freezes
             await self._capture(active, task_log, wanted)
             return active
 
@@ -395,7 +398,7 @@ class PointsInTime(Participant):
                     await disk_faults.check_before_backup(self._storages, active.point.config, disks)
                 await self._track(active, None, disks)
                 await self._serve(active, disks)
-            await self._describe(active)
+            await self._take_samples(active)
         except BaseException:
             await asyncio.shield(self._close(active))
             raise
@@ -412,11 +415,10 @@ class PointsInTime(Participant):
         if active.reading.reader:
             active.changes = await self.tracker.read(config.vmid, active.reading, volumes, host)
 
-    async def _describe(self, active: _ActivePoint) -> None:
-        """Mark the estimates among the bitmaps, and take the samples by which a disk later shows its age."""
+    async def _take_samples(self, active: _ActivePoint) -> None:
+        """Take the samples by which a disk later shows its age."""
         disks, samples = active.point.disks, {}
         for key, changes in active.changes.items():
-            disks[key] = replace(disks[key], is_estimate=changes.is_estimate)
             if changes.packed and active.reading.reader.startswith(REPLICATION):
                 with contextlib.suppress(NbdError):  # the reader reports that
                     samples[key] = await asyncio.to_thread(_samples, disks[key], changes.blocks)
@@ -543,7 +545,7 @@ class PointsInTime(Participant):
             await active.cleanup.enter_async_context(self._storages.volumes.open(tpm, _USER, None))
             tpm_state, _ = await GuestDisks.of(self._storages.of(tpm)).open_file(tpm, guest.vmid)
         active.cleanup.push_async_callback(self._end, guest)
-        async with Quiesce(self._manager, guest, task_log) as quiesce:
+        async with Quiesce(self._manager, guest, task_log, may_freeze=active.freezes) as quiesce:
             await running.begin(
                 guest, active.layer, keys, self._scratch, active.scratch, quiesce,
                 active.reading.new if active.reading.reader else "",

@@ -38,7 +38,6 @@ from kvorum.qemu.disk_host import Command, DiskHost
 from kvorum.qemu.disks import fd_set
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.qmp import Monitor
-from kvorum.qemu.tracking import intent_log
 
 COPY_DEADLINE_S = 25
 """How long a guest's write may wait while QEMU copies the data that the write will overwrite.
@@ -50,6 +49,8 @@ which Linux aborts a request to a SCSI or SATA disk.
 _UNCONNECTED = b"01"
 """The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
+_LOG_FILTER, _LOG_VIEW = "log-filter-", "log-view-"
+"""The block nodes of a write-intent log, in a QEMU that Kvorum 0.5 has replicated. They end with the key."""
 
 
 class Layer(NamedTuple):
@@ -140,14 +141,9 @@ async def _add_filters(
     monitor, used = guest.monitor, await guest.used_nodes()
     existing = await block_nodes.query_nodes(monitor)
     for key, disk in disks.items():
-        own = [
-            str(disk["node-name"]),
-            block_nodes.base_node(existing, key),
-            *intent_log.filters(existing, key),
-        ]
-        base = next((name for name in own if name in used), own[0])
-        for stale in () if key in stacked else {*own[2:]} - {base}:  # ``end`` must find only one log
-            await monitor.execute("blockdev-del", {"node-name": stale})
+        base = block_nodes.base_node(existing, key)
+        if base not in used:  # an interrupted call may have left a switch
+            base = str(disk["node-name"])
         await _add_file(files, _scratch_file, scratch, int(disk["image"]["virtual-size"]))
         filter_node = {
             "driver": "copy-before-write",
@@ -231,6 +227,12 @@ async def end(guest: DiskHost, layers: Collection[Layer], server: Path) -> None:
             await _end_exports(guest, layer, nodes, server)
             await _remove_nodes(guest, layer, nodes)
             nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
+    if logs := [name for name in nodes if name.startswith(_LOG_FILTER)]:
+        keys = [name.rpartition("-")[2] for name in await guest.used_nodes() if name in logs]
+        bypasses = [guest.using(key, block_nodes.base_node(nodes, key)) for key in keys]
+        # The views go first, because a filter with a parent shares its child with no other writer.
+        views, filters = _delete_commands(nodes, _LOG_VIEW), _delete_commands(nodes, _LOG_FILTER)
+        await _execute(guest.monitor, [*views, *bypasses, *filters])
 
 
 async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], server: Path) -> None:
@@ -324,7 +326,8 @@ def _delete_commands(nodes: Collection[str], prefix: str) -> list[Command]:
 
 def _base_node(nodes: Collection[str], key: str) -> str:
     """Returns the block node on which the lowest filter lies: the disk's log, its switch, or the disk."""
-    return next(iter(intent_log.filters(nodes, key)), "") or block_nodes.base_node(nodes, key)
+    logs = (name for name in nodes if name.startswith(_LOG_FILTER) and name.endswith(f"-{key}"))
+    return next(logs, "") or block_nodes.base_node(nodes, key)
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *commands: Command) -> None:

@@ -42,7 +42,10 @@ _retry_tasks: set[asyncio.Task[None]] = set()
 class Quiesce:
     """An async context manager for pausing or freezing a guest. On exit, it resumes and thaws the guest."""
 
-    def __init__(self, manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
+    def __init__(
+        self, manager: GuestManager, guest: RunningGuest, task_log: TaskLog, *, may_freeze: bool = True
+    ) -> None:
+        self._may_freeze = may_freeze
         self._manager = manager
         self._guest = guest
         self._log = task_log
@@ -68,7 +71,7 @@ class Quiesce:
 
     async def freeze(self) -> None:
         """Have the guest agent freeze the file systems. A missing or failing agent is not an error."""
-        if not (self._will_resume and self._guest.config.agent.freezes):
+        if not (self._may_freeze and self._will_resume and self._guest.config.agent.freezes):
             return
         self._frozen = True
         was_frozen = self._guest.record.needs_thaw

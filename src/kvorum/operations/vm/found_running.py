@@ -62,6 +62,9 @@ class FoundRunning:
     def note(self, guests: Iterable[RunningGuest]) -> None:
         """Record the guests that the daemon has just attached to."""
         self._unchecked = {guest.vmid: guest for guest in guests}
+        self._points.expect_stale_nodes(
+            id for id, each in self._unchecked.items() if not each.record.incoming
+        )
         self.finisher.needs_recovery.set()
 
     async def _finish(self, task_log: Log | None) -> None:

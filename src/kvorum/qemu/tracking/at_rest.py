@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from kvorum.blocks import storage_daemon
-from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.blocks.nbd import NbdClient
 from kvorum.core.ids import VolumeId
 from kvorum.qemu.tracking.record import Track
@@ -32,9 +32,9 @@ async def stamped(storages: Storages, track: Track) -> Track:
     """Returns the track of a volume that is closed now. It has no bases if the storage has no stamps."""
     volume, modified_ns = VolumeId.parse(track.volume), await _modified_ns(storages, track)
     stamp = await GuestDisks.of(storages.of(volume)).write_stamp(volume)
-    return replace(
-        track, period="", log="", stamp=stamp, modified_ns=modified_ns, since=track.since if stamp else {}
-    )
+    if not stamp:
+        return Track(volume=track.volume)
+    return replace(track, period="", stamp=stamp, modified_ns=modified_ns)
 
 
 async def durable_time_ns(storages: Storages, track: Track) -> int:
@@ -50,8 +50,8 @@ async def is_unwritten(storages: Storages, track: Track) -> bool:
     return await GuestDisks.of(storages.of(volume)).is_unwritten(volume, track.stamp)
 
 
-async def has_gone_back(storages: Storages, track: Track, rewritten: BlockSet | None) -> bool:
-    """Returns whether a volume lacks data that it has had. ``rewritten`` is as in ``Track.contradicts``."""
+async def has_gone_back(storages: Storages, track: Track) -> bool:
+    """Returns whether a volume lacks data that it has had."""
     if await _modified_ns(storages, track) < track.modified_ns:
         return True
     if not track.samples:
@@ -69,7 +69,7 @@ async def has_gone_back(storages: Storages, track: Track, rewritten: BlockSet | 
             storages.volumes.reading(VolumeId.parse(track.volume), "a check of its content") as source,
             storage_daemon.serving(server, {"disk": storage_daemon.node(source)}),
         ):
-            return track.contradicts(await asyncio.to_thread(read), rewritten)
+            return track.contradicts(await asyncio.to_thread(read))
 
 
 async def _modified_ns(storages: Storages, track: Track) -> int:

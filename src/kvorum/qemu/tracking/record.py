@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Set
 from typing import NamedTuple
 
 import msgspec
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from kvorum.blocks.block_set import BlockSet
 
 REPLICATION = "replication-"
-"""The prefix of the readers whose disks get a write-intent log."""
+"""The prefix of the readers that are replication jobs."""
 SNAPSHOT = "snapshot"
 """The reader whose bases are the guest's snapshots."""
 MAX_BASES = 16
@@ -47,7 +47,7 @@ class Changes(msgspec.Struct, frozen=True, omit_defaults=True):
 
     packed: str = ""
     is_estimate: bool = False
-    """Whether most of them may be unchanged, so that a comparison pays."""
+    """Only in records of Kvorum 0.5: whether they are from a write-intent log, which may lack some."""
 
     @property
     def blocks(self) -> BlockSet:
@@ -61,10 +61,10 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     volume: str
     since: Mapping[str, Changes] = {}
     """The changes since each base, the oldest base first."""
+    lost: tuple[str, ...] = ()
+    """The readers that have lost their bases, and have not read the disk since."""
     period: str = ""
     """The name of the dirty bitmap that has all later writes."""
-    log: str = ""
-    """The id of the write-intent log that has all later writes, together with any newer log."""
     stamp: str = ""
     """The volume's ``write_stamp``."""
     modified_ns: int = 0
@@ -73,30 +73,41 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The digests of a few recently written blocks, by offset."""
 
     @property
+    def readers(self) -> set[str]:
+        """The replication jobs and the backups that read the disk."""
+        return {*map(_reader_of, self.since), *self.lost} - {SNAPSHOT}
+
+    @property
     def is_replicated(self) -> bool:
         """Whether a replication job reads the disk."""
-        return any(name.startswith(REPLICATION) for name in self.since)
+        return any(name.startswith(REPLICATION) for name in self.readers)
 
-    def written(self, blocks: BlockSet, *, is_estimate: bool = False) -> Track:
+    def written(self, blocks: BlockSet) -> Track:
         """Returns the track after these blocks have changed."""
-        if not (blocks or is_estimate):
+        if not blocks:
             return self
-        since = {
-            name: Changes((each.blocks | blocks).pack(), each.is_estimate or is_estimate)
-            for name, each in self.since.items()
-        }
+        since = {name: Changes((each.blocks | blocks).pack()) for name, each in self.since.items()}
         return replace(
             self, since=since, samples={at: d for at, d in self.samples.items() if at not in blocks}
         )
 
-    def crashed(self, logged: BlockSet) -> Track:
-        """Returns the track of a disk whose last writes only the log knows.
+    def losing(self, readers: Set[str]) -> Track:
+        """Returns the track of a disk that these readers must read in full."""
+        after = self.keeping(lambda name: _reader_of(name) not in readers)
+        return replace(after, lost=tuple(sorted({*self.lost, *readers} - {SNAPSHOT})))
 
-        Backups lose their bases. QEMU doesn't tell if it gives a log up, and only replicas are verified.
-        """
-        return self.keeping(lambda name: name.startswith((REPLICATION, SNAPSHOT))).written(
-            logged, is_estimate=True
-        )
+    def crashed(self) -> Track:
+        """Returns the track of a disk whose last writes are unknown."""
+        return replace(self.losing({*self.readers, SNAPSHOT}), samples={})
+
+    def without_estimates(self) -> Track:
+        """Returns the track without the bases that Kvorum 0.5 has recovered from a write-intent log."""
+        return self.losing({_reader_of(name) for name, each in self.since.items() if each.is_estimate})
+
+    def without_reader(self, reader: str, but: Collection[str] = ()) -> Track:
+        """Returns the track that knows nothing of a reader, except for the bases ``but``."""
+        after = self.keeping(lambda name: name in but or _reader_of(name) != reader)
+        return replace(after, lost=tuple(each for each in self.lost if each != reader))
 
     def keeping(self, is_wanted: Callable[[str], bool]) -> Track:
         """Returns the track with only some of its bases."""
@@ -110,9 +121,9 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Returns the track with the reader's new base, and without those of its failed or expired points."""
         own, old = self._bases_of(reading.reader), self.since.get(reading.old)
         kept = own[: own.index(reading.old) + 1][-min(reading.history, MAX_BASES) :] if old else []
-        after = self.keeping(lambda name: name in kept or name not in own)
-        if reading.sends_nothing and (old is None or old.is_estimate):  # only one side may have some writes
-            return after if old is None else after.with_base(reading.new, old)
+        if reading.sends_nothing and old is None:  # only one side may have some writes
+            return self.losing({reading.reader})
+        after = self.without_reader(reading.reader, but=kept)
         return after.with_base(reading.new, Changes())
 
     def with_snapshot(self, name: str) -> Track:
@@ -122,19 +133,17 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return after.keeping(lambda each: each not in oldest)
 
     def _bases_of(self, reader: str) -> list[str]:
-        return [name for name in self.since if name.startswith(f"{reader}.")]
+        return [name for name in self.since if _reader_of(name) == reader]
 
-    def contradicts(self, found: Mapping[int, str], rewritten: BlockSet | None) -> bool:
-        """Returns whether a volume with these digests at the samples' offsets has gone back in time.
+    def contradicts(self, found: Mapping[int, str]) -> bool:
+        """Returns whether a closed volume with these digests at the samples' offsets has gone back in time.
 
-        ``rewritten`` has the blocks that the guest may have written since, or is ``None`` for all. These
-        count only if all of their samples are empty again (the digest ""), in more places than a deleted
-        file would have.
+        Before a crash, the guest may have rewritten any sample. They then count only if all are empty again
+        (the digest ""), in more places than a deleted file would have.
         """
-        unsure = [at for at in self.samples if rewritten is None or at in rewritten]
-        has_changed = any(found[at] != digest for at, digest in self.samples.items() if at not in unsure)
-        emptied = [at for at in unsure if not found[at]]
-        return has_changed or len(emptied) == len(unsure) >= _MIN_EMPTIED
+        if self.period:
+            return len(found) >= _MIN_EMPTIED and not any(found.values())
+        return found != self.samples
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -146,7 +155,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     doubt: str = ""
     """Why the disks may be older than their replicas, as a clause, until replication has taken note."""
     origin: str = ""
-    """The base with which the disks have become the guest's, in a failover or a migration."""
+    """The base with which the disks have become the guest's in a migration."""
 
     def read(self, reading: Reading) -> Record:
         """Returns the record that knows a reading's points. An unknown base means that the node went back."""
@@ -160,19 +169,24 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def without_reader(self, reader: str) -> Record:
         """Returns the record without a reader's bases."""
-        disks = {k: t.keeping(lambda name: not name.startswith(f"{reader}.")) for k, t in self.disks.items()}
+        disks = {key: track.without_reader(reader) for key, track in self.disks.items()}
         return replace(self, disks=disks, known={k: v for k, v in self.known.items() if k != reader})
 
     def only(self, is_wanted: Callable[[str, str], bool]) -> Record:
         """Returns the record with some of its disks. ``is_wanted`` gets each key and volume."""
         return replace(self, disks={key: t for key, t in self.disks.items() if is_wanted(key, t.volume)})
 
-    def suspecting(self, blocks: Mapping[str, BlockSet]) -> Record:
-        """Returns the record in which these blocks of each disk may have changed without a trace."""
-        found = {k: t.written(blocks[k], is_estimate=True) for k, t in self.disks.items() if k in blocks}
-        return replace(self, disks={**self.disks, **found})
+    def differing(self, reader: str, blocks: Mapping[str, BlockSet]) -> Record:
+        """Returns the record after a reader has found that these blocks have changed without a trace."""
+        disks = dict(self.disks)
+        for key in disks.keys() & blocks.keys():
+            disks[key] = disks[key].written(blocks[key]).losing(disks[key].readers - {reader})
+        return replace(self, disks=disks)
 
     def tidied(self) -> Record:
         """Returns the record without the disks that nobody reads."""
-        wanted = {k: t for k, t in self.disks.items() if any(not n.startswith(SNAPSHOT) for n in t.since)}
-        return replace(self, disks=wanted)
+        return replace(self, disks={key: track for key, track in self.disks.items() if track.readers})
+
+
+def _reader_of(base: str) -> str:
+    return base.rpartition(".")[0]  # a storage's name may have dots, unlike that of a point or a snapshot

@@ -25,10 +25,9 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.qemu import block_nodes, dirty_bitmaps
-from kvorum.qemu.block_nodes import LOG_FILTER
 from kvorum.qemu.dirty_bitmaps import PERIOD
 from kvorum.qemu.disk_host import DiskHost
-from kvorum.qemu.tracking import at_rest, intent_log, log_file
+from kvorum.qemu.tracking import at_rest
 from kvorum.qemu.tracking.record import MAX_SAMPLES, REPLICATION, Changes, Reading, Record, Track
 from kvorum.storage import Storages
 
@@ -45,14 +44,13 @@ Volumes = Mapping[str, str]
 
 
 class Tracker:
-    """Each guest has a folder with its record and its write-intent logs."""
+    """Each guest has a folder with its record."""
 
     def __init__(self, storages: Storages, folder: Path, is_upgraded: Callable[[], bool]) -> None:
         """``is_upgraded`` says that no node can return to Kvorum 0.4, which can't handle our QEMUs."""
         self._storages, self._folder, self._is_upgraded = storages, folder, is_upgraded
         self._records: dict[int, Record] = {}
         self._locks = KeyedLocks[int]()
-        self._relievers: dict[Path, asyncio.Task[None]] = {}
         self._foreign_writes = Counter[int]()
 
     async def record(self, vmid: int) -> Record:
@@ -87,7 +85,7 @@ class Tracker:
         async with self._locks[vmid]:
             await self._settle(vmid, reads_devices=True)
 
-    async def opened(self, vmid: int, volumes: Volumes, host: DiskHost | None, *, logs: bool = True) -> None:
+    async def opened(self, vmid: int, volumes: Volumes, host: DiskHost | None) -> None:
         """Follow the ``volumes`` that ``host`` has just opened. Those that it lacks lose their bases."""
         async with self._locks[vmid]:
             record, drives = await self.record(vmid), host.drives if host is not None else {}
@@ -95,9 +93,7 @@ class Tracker:
             for key, track in record.disks.items():
                 if host is not None and track.stamp and track.volume == drives.get(key):
                     with _logging_failure(vmid, key):
-                        disks[key] = await self._begin_period(
-                            host, key, track, logs and track.is_replicated and self._is_upgraded()
-                        )
+                        disks[key] = await self._begin_period(host, key, track)
             await self._save(vmid, replace(record, disks=disks), host)
 
     async def attached(self, host: DiskHost) -> None:
@@ -106,7 +102,6 @@ class Tracker:
         if any(track.period for track in record.disks.values()):
             with contextlib.suppress(GuestError):
                 await host.keep_bitmaps(may_wait=self._is_upgraded())
-            self._relieve(host, record)
 
     async def closed(self, vmid: int, last: Mapping[str, BlockSet]) -> None:
         """Note that QEMU has ended. ``last`` is the result of ``read_periods``, or empty after a crash."""
@@ -124,62 +119,34 @@ class Tracker:
 
     # Running guests
 
-    async def _begin_period(self, host: DiskHost, key: str, track: Track, wants_log: bool) -> Track:
-        """Returns the track with a new dirty bitmap and log. The caller adds what the old ones have."""
-        nodes = await block_nodes.query_nodes(host.monitor)
-        node, period = nodes[block_nodes.disk_node(nodes, key)], PERIOD + secrets.token_hex(8)
+    async def _begin_period(self, host: DiskHost, key: str, track: Track) -> Track:
+        """Returns the track with a new dirty bitmap. The caller adds what the old one has."""
+        node, period = await _node(host, key), PERIOD + secrets.token_hex(8)
         await host.keep_bitmaps(may_wait=self._is_upgraded())
         await host.monitor.execute(
             "transaction", {"actions": [dirty_bitmaps.adding(node["node-name"], period)]}
         )
-        track, size = replace(track, period=period, stamp=""), dirty_bitmaps.size_of(node)
-        tops = {block_nodes.base_node(nodes, key), *intent_log.filters(nodes, key)}
-        # Without flushes, a power cut also takes writes from before the log.
-        can_log = size <= log_file.MAX_DISK_BYTES and not (node["ro"] or node["cache"]["no-flush"])
-        if wants_log and can_log and tops & {*await host.used_nodes()}:  # else a backup or a job lies above
-            path, track = (
-                self._folder / str(host.vmid) / f"{secrets.token_hex(4)}-{key}",
-                replace(track, log=""),
-            )
-            with _logging_failure(host.vmid, key):
-                async with host.inserting_filter(key):
-                    await intent_log.switch(host, key, path)
-                track = replace(track, log=path.name)
-        return track
+        return replace(track, period=period, stamp="")
 
-    async def _next_period(self, host: DiskHost, key: str, track: Track, adopt: str = "") -> Track:
+    async def _next_period(self, host: DiskHost, key: str, track: Track, adopt: str) -> Track:
         """Returns a track that has all writes up to now. ``adopt`` is a bitmap that may only be in QEMU."""
-        wants_log = (track.is_replicated or adopt.startswith(REPLICATION)) and self._is_upgraded()
         bitmaps = dirty_bitmaps.recording(await _node(host, key))
         if track.period not in bitmaps:
             track = Track(volume=track.volume)
-        elif (
-            not bitmaps[track.period] and (track.log or not wants_log) and (adopt in track.since or not adopt)
-        ):
+        elif not bitmaps[track.period] and adopt in track.since:
             return track
-        after, node = await self._begin_period(host, key, track, wants_log), await _node(host, key)
+        after, node = await self._begin_period(host, key, track), await _node(host, key)
         if track.period:
             written = await dirty_bitmaps.read(host.monitor, node, track.period)
             after = await asyncio.to_thread(after.written, written)
-        if adopt in bitmaps.keys() - {"", *after.since}:
+        if adopt in bitmaps and adopt not in after.since:
             after = after.with_base(
                 adopt, Changes((await dirty_bitmaps.read(host.monitor, node, adopt)).pack())
             )
-        if wants_log:
+        if track.is_replicated or adopt.startswith(REPLICATION):
             async with asyncio.timeout(STORAGE_S):
                 after = replace(after, modified_ns=await at_rest.durable_time_ns(self._storages, after))
         return after
-
-    async def resume_logs(self, host: DiskHost) -> None:
-        """Give the replicated disks a write-intent log again."""
-        async with self._locks[host.vmid]:
-            record = await self.record(host.vmid)
-            disks = dict(record.disks)
-            for key, track in record.disks.items():
-                if track.period and track.is_replicated and not track.log:
-                    with contextlib.suppress(*_FAILURES):  # the disk may have been unplugged
-                        disks[key] = await self._next_period(host, key, track)
-            await self._save(host.vmid, replace(record, disks=disks), host)
 
     async def note_times(self, vmid: int) -> None:
         """Note the times that a running guest's files have reached, so that an older file is noticed."""
@@ -193,20 +160,6 @@ class Tracker:
             return replace(track, modified_ns=times.get(track.period, track.modified_ns))
 
         await self.edit(vmid, lambda r: replace(r, disks={key: noted(each) for key, each in r.disks.items()}))
-
-    async def end_logs(self, host: DiskHost) -> None:
-        """Take the logs' filters out of QEMU, unless a point in time lies on them. Raises ``GuestError``."""
-        async with self._locks[host.vmid]:
-            nodes, record = await block_nodes.query_nodes(host.monitor), await self.record(host.vmid)
-            keys = {name.rpartition("-")[2] for name in nodes if name.startswith(LOG_FILTER)}
-            keys -= {name.rpartition("-")[2] for name in nodes if name.startswith("point-")}
-            disks = {
-                key: replace(each, log="") if key in keys else each for key, each in record.disks.items()
-            }
-            await self._save(host.vmid, replace(record, disks=disks))
-            for key in sorted(keys):
-                await intent_log.switch(host, key, None)
-            await _remove_leftovers(host, record)
 
     # Stopped guests
 
@@ -238,7 +191,7 @@ class Tracker:
             k: t.since[base] for k, t in tracks.items() if base in t.since and volumes.get(k) == t.volume
         }
         yield {key: each.blocks for key, each in known.items()}
-        after = {k: tracks[k].written(each.blocks, is_estimate=each.is_estimate) for k, each in known.items()}
+        after = {k: tracks[k].written(each.blocks) for k, each in known.items()}
         after = await self._stamped(vmid, after)
         await self.edit(vmid, lambda record: replace(record, disks={**record.disks, **after}))
 
@@ -256,35 +209,29 @@ class Tracker:
         for key, track in record.disks.items():
             try:
                 async with asyncio.timeout(STORAGE_S):
-                    after = await self._checked(vmid, key, track, reads_devices=reads_devices)
+                    after = await self._checked(track, reads_devices=reads_devices)
             except _FAILURES as error:
                 log.info("guest %d: %s can't be checked for changes: %s", vmid, key, error)
                 after = track if may_postpone else Track(volume=track.volume)
             if after is None:
                 record = replace(record, doubt=f"{key} lacks data that it has had")
             disks[key] = after or Track(volume=track.volume)
-            self._foreign_writes[vmid] += bool(track.stamp and not disks[key].since)
+            self._foreign_writes[vmid] += bool(track.stamp and not disks[key].stamp)
         await self._save(vmid, replace(record, disks=disks))
         return self._records[vmid]
 
-    async def _checked(self, vmid: int, key: str, track: Track, *, reads_devices: bool) -> Track | None:
+    async def _checked(self, track: Track, *, reads_devices: bool) -> Track | None:
         """Returns the track of a closed volume, or ``None`` if a replicated one has gone back in time."""
-        storages, lost = self._storages, Track(volume=track.volume)
-        rewritten: BlockSet | None = BlockSet()
-        if track.period:
-            folder = self._folder / str(vmid)
-            logs = {folder / track.log, *await asyncio.to_thread(lambda: [*folder.glob(f"*-{key}")])}
-            rewritten = await asyncio.to_thread(log_file.recover, logs) if track.log else None
-            after = lost if rewritten is None else await at_rest.stamped(storages, track.crashed(rewritten))
+        storages = self._storages
+        if track.period:  # the stamp will show whether a last state has got data of its own since
+            after = await at_rest.stamped(storages, track.crashed())
         elif not await at_rest.is_unwritten(storages, track):
-            after = lost
+            after = Track(volume=track.volume)
         elif reads_devices and not storages.of(VolumeId.parse(track.volume)).capabilities.files:
             after = track  # a device's stamp shows less than a file's
         else:
             return track
-        return (
-            None if track.is_replicated and await at_rest.has_gone_back(storages, track, rewritten) else after
-        )
+        return None if track.is_replicated and await at_rest.has_gone_back(storages, track) else after
 
     # Readers
 
@@ -303,7 +250,7 @@ class Tracker:
                     if (track := await _track_of(host, key, volume, disks.get(key))) is None:
                         continue
                     if host is not None:
-                        track = await self._with_bitmap(host, key, track, reading.old)
+                        track = await self._with_bitmap(host, key, track, reading)
                     changes |= {key: track.since[reading.old]} if reading.old in track.since else {}
                     track = track.read(reading)
                     disks[key] = (
@@ -313,11 +260,12 @@ class Tracker:
             await self._save(vmid, replace(record, disks=disks), host)
             return changes
 
-    async def _with_bitmap(self, host: DiskHost, key: str, track: Track, base: str) -> Track:
+    async def _with_bitmap(self, host: DiskHost, key: str, track: Track, reading: Reading) -> Track:
+        base = reading.old
+        if reading.reader in track.lost and base in dirty_bitmaps.recording(node := await _node(host, key)):
+            await host.monitor.execute("block-dirty-bitmap-remove", {"node": node["node-name"], "name": base})
         track, node = await self._next_period(host, key, track, base), await _node(host, key)
-        if base in track.since and (
-            track.since[base].is_estimate or base not in dirty_bitmaps.recording(node)
-        ):
+        if base in track.since and base not in dirty_bitmaps.recording(node):
             await dirty_bitmaps.load(host.monitor, node, base, track.since[base].blocks, track.period)
         return track
 
@@ -339,35 +287,18 @@ class Tracker:
     # Files
 
     async def _save(self, vmid: int, record: Record, host: DiskHost | None = None) -> None:
-        """Store a record, and only then remove the logs and bitmaps that it no longer needs."""
+        """Store a record, and only then remove the bitmaps that it no longer needs."""
         if (record := record.tidied()) == (before := await self.record(vmid)):
             return
         folder, self._records[vmid] = self._folder / str(vmid), record
-        ended = {key for key, each in record.disks.items() if each.log != before.disks.get(key, each).log}
         try:
-            await durable.in_thread(_write, folder, record, ended)
+            await durable.in_thread(_write, folder, record)
         except OSError as error:
             self._records[vmid] = before
             raise GuestError(f"can't write to '{folder}': {error.strerror}; check that disk") from error
-        logs = {track.log for track in record.disks.values()}
-        for path in [each for each in self._relievers if each.parent == folder and each.name not in logs]:
-            self._relievers.pop(path).cancel()
         if host is not None:
-            self._relieve(host, record)
             with contextlib.suppress(GuestError):  # the next save tries again
                 await _remove_leftovers(host, record)
-
-    def _relieve(self, host: DiskHost, record: Record) -> None:
-        for path in (self._folder / str(host.vmid) / each.log for each in record.disks.values() if each.log):
-            if path not in self._relievers or self._relievers[path].done():
-                self._relievers[path] = asyncio.create_task(
-                    intent_log.relieve(host.monitor, path), name=str(path)
-                )
-
-    async def close(self) -> None:
-        """End the background work. QEMU goes on with its bitmaps and logs."""
-        if tasks := [task for task in self._relievers.values() if task.cancel()]:
-            await asyncio.wait(tasks)
 
 
 @contextlib.contextmanager
@@ -412,17 +343,19 @@ async def _remove_leftovers(host: DiskHost, record: Record) -> None:
 def _read(path: Path) -> Record:
     """Returns a stored record. A damaged one knows nothing. This call blocks."""
     try:
+        for old_log in path.parent.glob("*-*"):  # after a downgrade, Kvorum 0.5 would take it for whole
+            durable.remove(old_log)
         record = msgspec.json.decode(path.read_bytes(), type=Record)
         for track in record.disks.values():
             for changes in track.since.values():
                 BlockSet.unpack(changes.packed)
     except (OSError, ValueError, msgspec.MsgspecError):
         return Record()
-    return record
+    return replace(record, disks={key: track.without_estimates() for key, track in record.disks.items()})
 
 
-def _write(folder: Path, record: Record, ended: set[str]) -> None:
-    """Store a record, or else none, as on a full disk. The disks in ``ended`` have a new log. Blocks."""
+def _write(folder: Path, record: Record) -> None:
+    """Store a record, or else none, as on a full disk. This call blocks."""
     if record == Record():
         durable.remove(folder / _RECORD)
         shutil.rmtree(folder, ignore_errors=True)
@@ -431,8 +364,3 @@ def _write(folder: Path, record: Record, ended: set[str]) -> None:
         durable.write(folder / _RECORD, msgspec.json.encode(record))
     except OSError:
         durable.remove(folder / _RECORD)
-    for path in folder.glob("*-*"):
-        track = record.disks.get(key := path.name.rpartition("-")[2])
-        # Beside an unchanged entry, a newer log may be in use: a daemon has died before it could note that.
-        if track is None or not track.log or (key in ended and path.name != track.log):
-            path.unlink()

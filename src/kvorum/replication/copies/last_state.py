@@ -32,6 +32,7 @@ from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.configs import parse_config
@@ -42,7 +43,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
-from kvorum.replication.copies import differences, failover, legacy, primary
+from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.primary import FailoverClaims
 from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
 from kvorum.replication.copies.states import Relation, State, relation
@@ -284,8 +285,12 @@ class LastStates(Keeper):
         return relation(primary.history(self._manager.store, vmid), state) is Relation.CONTAINED
 
     async def _are_untouched(self, vmid: int, volumes: Mapping[str, str]) -> bool:
-        is_off = self._manager.running(vmid) is None
-        return is_off and await differences.are_untouched(self._manager.starter.tracker, vmid, volumes)
+        """Returns whether nothing has written to a guest's old disks since this node found them closed."""
+        if self._manager.running(vmid) is not None:
+            return False
+        record = await self._manager.starter.tracker.settled(vmid)
+        tracked = {track.volume for track in record.disks.values() if track.is_replicated}
+        return not record.doubt and all(volumes[key] in tracked for key in volumes.keys() - {*STATE_DISKS})
 
     async def _check_spares(self, vmid: int, job: str) -> None:
         """Keep old disks that another tool may have changed. Their conversion ends their tracking."""
@@ -462,8 +467,7 @@ class LastStates(Keeper):
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
         sizes = {disk.key: disk.size for disk in request.disks}
-        tracker = self._manager.starter.tracker
-        draft = await differences.of_old_disks(tracker, record.vmid, record.volumes, request.base)
+        await self._manager.starter.tracker.begin_anew(record.vmid)
         aside = await self._moved_aside(record)
         reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
         to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
@@ -495,7 +499,7 @@ class LastStates(Keeper):
                     snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
             replica = msgspec.structs.replace(
                 replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
-                snapshots=snapshots, draft=draft,
+                snapshots=snapshots,
             )  # fmt: skip
             await asyncio.to_thread(replicas.register, replica)
 

@@ -38,7 +38,7 @@ from kvorum.operations.migration import history
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.replication.copies import differences, primary
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     across_failover,
@@ -156,7 +156,7 @@ class Promoter:
             left = _state_left(store, record, before, copy, branch)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
             move = Move(store.node, after, {}, epoch, branch or Branch(), record)
-            await differences.begin_tracking(self._manager.starter.tracker, vmid, replica)
+            await self._manager.starter.tracker.begin_anew(vmid)
             async with self._committing:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))

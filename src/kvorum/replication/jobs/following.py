@@ -26,6 +26,7 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.jobs.freshness import Freshness, Unusable
@@ -130,6 +131,11 @@ class Follower:
         look = self._seen[job.id] = self._look(job.vmid, self._borrowers.running())
         self._was_usable[job.id] = False
         traces = await self._traces(job.vmid) if look.stopped is not None else None
+        if verified.read(self._manager.store, job).may_rest_on_log:
+            log.line("the replica is compared, because Kvorum 0.5 may have missed writes after a crash")
+            await self._marks.revoke(job.vmid)
+            await self._sessions.distrust(job)
+            await verified.update(self._manager.store, job, asked_for=0.0, positions=None)
         if not forced and self._is_idle(job, traces):
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)

@@ -5,7 +5,6 @@ The file is in the store, so a verification goes on after a restart, and on the 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 
 import msgspec
@@ -18,8 +17,6 @@ from kvorum.store import Edit, Store, edit_files
 from kvorum.tasks.schedule import next_run
 
 FOLDER = "verified"
-ASKED_S = 12 * 3600
-"""A crash may have left a wrong write-intent log. But at first, the guests need the disks for themselves."""
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -30,9 +27,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     at: float = 0.0
     """When the last verification ended."""
     asked_for: float = 0.0
-    """When a verification outside the schedule is due, or 0."""
+    """When Kvorum 0.5 meant to verify a replica that it has updated by a write-intent log, or 0."""
     positions: Mapping[str, int] | None = None
     """The offset up to which each disk is verified, while a verification is under way."""
+    is_routine: bool = False
+    """Whether the verification under way is known not to be that of ``asked_for``."""
     damage: Mapping[str, str] = {}
     """A packed superset of each disk's blocks that differ, until they are mended."""
     is_kept: bool = False
@@ -40,13 +39,17 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     error: str = ""
     """Why the scheduled verification keeps failing."""
 
+    @property
+    def may_rest_on_log(self) -> bool:
+        """Whether the replica may lack writes that a write-intent log of Kvorum 0.5 has missed."""
+        return bool(self.asked_for) or (self.positions is not None and not self.is_routine)
+
     def is_due(self, job: Job, now: float) -> bool:
         """Returns whether a verification should begin or go on."""
         if self.damage or job.verify is None:
             return bool(self.damage)
         due_at = next_run(job.verify, self.at or self.since or now)
-        is_asked = 0 < self.asked_for <= now
-        return is_asked or self.positions is not None or (due_at is not None and due_at <= now)
+        return self.positions is not None or (due_at is not None and due_at <= now)
 
 
 def read(store: Store, job: Job) -> Entry:
@@ -64,11 +67,6 @@ async def update(store: Store, job: Job, **fields: object) -> None:
         _write(edit, path, entries)
 
     await edit_files(store, change, who="root@pam")
-
-
-async def ask(store: Store, job: Job) -> None:
-    """Have a job's replica verified after ``ASKED_S``, unless it never is. Raises ``KvorumError``."""
-    await update(store, job, asked_for=read(store, job).asked_for or time.time() + ASKED_S)
 
 
 def with_removed(store: Store) -> list[str]:

@@ -26,7 +26,7 @@ from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.schedule import FIRST_RETRY_S
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.comparison import packed_within
-from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.source import Sender, bitmap_prefix
 from kvorum.replication.transfer.verification import Verification
 
 log = logging.getLogger(__name__)
@@ -111,13 +111,15 @@ class Verifier:
             return False
         if job.id in self._requested or clock.now() < self._retry_at.get(job.id, 0.0):
             return False
+        if verified.read(self._store, job).may_rest_on_log:
+            return False  # the job's next run compares everything
         state = self._reader.of_job(job)  # a job that does not work is a problem already
         return state is not None and state.usable and not (state.neglect or self._sender.has_old_target(job))
 
     async def _run_scheduled(self, job: Job, entry: verified.Entry) -> None:
         log.info("replication job %s: verifying the replica", job.id)
         if entry.positions is None:
-            await verified.update(self._store, job, asked_for=0.0, positions={})
+            await verified.update(self._store, job, positions={}, is_routine=True)
         positions, damage = dict(entry.positions or {}), self._damage(job)
         verification = Verification(self._sender, job, DaemonLog(), not damage, positions, damage)
         try:
@@ -223,14 +225,14 @@ class Verifier:
                 await verified.update(self._store, job, is_kept=True)
         # If the guest's disk has changed without a trace, its backups and other replicas lack that too.
         await self._manager.starter.tracker.edit(
-            job.vmid, lambda record: record.suspecting(verification.damage)
+            job.vmid, lambda record: record.differing(bitmap_prefix(job.id), verification.damage)
         )
         with self._sender.suspecting(job, verification.damage):
             await self._runner.run(job.id, lambda line: None, announced=True)
 
     async def _save(self, verification: Verification) -> None:
         job, damage = verification.job, verification.damage
-        fields: dict[str, object] = {"positions": verification.positions}
+        fields: dict[str, object] = {"positions": verification.positions, "is_routine": True}
         if damage != self._damage(job):
             packed = {
                 key: packed_within(each, _DAMAGE_CHARACTERS // len(damage)) for key, each in damage.items()

@@ -263,6 +263,14 @@ class Sessions(Participant):
         followed.point, followed.error, followed.may_ask = sent.id, "", True
         return sent
 
+    async def distrust(self, job: Job) -> None:
+        """Have a job's next run compare the whole disks, out of sync. Raises ``KvorumError``."""
+        await self.spare_replica(job)
+        if self._is_recorded(job):
+            self._check_not_turning(job.vmid)
+            await self.leave(job.vmid, "its replica must be compared")
+        await self._points.forget(job.vmid, bitmap_prefix(job.id))
+
     async def spare_replica(self, job: Job) -> None:
         """Raise ``ReplicationError`` if a run could spoil the failover away from a failed local disk.
 

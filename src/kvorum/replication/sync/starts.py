@@ -5,6 +5,7 @@ from __future__ import annotations
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import legacy, primary
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.sync.session import Base
@@ -22,13 +23,16 @@ async def base_of(manager: GuestManager, sender: Sender, job: Job, session: str)
     """
     store, config = manager.store, manager.registry.config(job.vmid)
     disks = replicated(config, manager.storages)
-    if not (legacy.is_over(store) and session_keys(config, disks)):
+    if (
+        not (legacy.is_over(store) and session_keys(config, disks))
+        or verified.read(store, job).may_rest_on_log
+    ):
         return None
     point, record = str(await sender.call(job, "base")), await manager.starter.tracker.record(job.vmid)
     for key in session_keys(config, disks):
         track = record.disks.get(key)
         changes = track.since.get(f"{bitmap_prefix(job.id)}.{point}") if track and track.period else None
-        if record.doubt or changes is None or changes.is_estimate or (changes.packed and not session):
+        if record.doubt or changes is None or (changes.packed and not session):
             return None
     ids = {key: disk_ids.of(disk_ids.read(store, job.vmid), disk.file).id for key, disk in disks.items()}
     return Base(job, point, ids, primary.epoch_of(store, job.vmid), session)

@@ -32,6 +32,7 @@ from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import across_migration
 from kvorum.replication.copies.record import Promotion
 from kvorum.replication.copies.survey import Survey
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job, jobs, sync_job
 from kvorum.replication.sync.obstacles import NOT_IN_SYNC, session_keys
 from kvorum.replication.sync.turn import SyncTurn
@@ -89,7 +90,8 @@ class ReplicaCopies(Copies):
             return None
         await self._settle(vmid)
         try:
-            if not (self._standing(vmid) or job.disabled):  # as after the target's reboot
+            is_equal = self._standing(vmid) and not verified.read(store, job).may_rest_on_log
+            if not (is_equal or job.disabled):  # as after the target's reboot
                 await self._replicate(job, log)
             replica = await self._replica(job) if self._standing(vmid) else None
         except KvorumError as error:

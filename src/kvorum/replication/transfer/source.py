@@ -42,7 +42,6 @@ from kvorum.replication.copies.descent import pass_on_doubt
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.copies.numbering import Numbering
 from kvorum.replication.copies.states import State
-from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.comparison import (
@@ -164,7 +163,7 @@ class Sender:
         return self._points.take(
             job.vmid, f"verification of the replica on {job.target}", log,
             wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
-            history=job.points + 2,
+            history=job.points + 2, freezes=False,
         )  # fmt: skip
 
     async def run(
@@ -218,8 +217,6 @@ class Sender:
             ) as point:  # fmt: skip
                 self._check_same_disks(point.config, disks)
                 await self._check_descent(job.vmid)
-                if any(disk.is_estimate for disk in point.disks.values()):
-                    await verified.ask(self._manager.store, job)
                 sizes = await asyncio.to_thread(_sizes, point.disks.values())
                 begin = partial(self._begin, job, point, sizes, ids, epoch, base, timeline, in_sync)
                 if in_sync is None:
@@ -290,7 +287,7 @@ class Sender:
         """Send only the EFI disk and the TPM. The replica has all that the other disks had at ``point``."""
         is_tracked = all(disk.incremental or key in STATE_DISKS for key, disk in point.disks.items())
         if in_sync.capture is None and not is_tracked and legacy.is_over(self._manager.store):
-            raise MustLeave("another tool may have written to its disks")
+            raise MustLeave("it has crashed, or another tool may have written to its disks")
         if job.id in self._suspected or (ready := await begin(sizes)).must_leave:
             raise MustLeave("the replica's disks or snapshots need an update")
         if in_sync.capture is not None:
@@ -305,8 +302,6 @@ class Sender:
         wanted = self._snapshots(point).wanted
         await self.places.take(job.id, sum(sizes[key] for key in sizes if not point.disks[key].incremental))
         ready = await begin(sizes)
-        if ready.replica.draft is not None and base == await self._origin(job):  # it rests on a log too
-            await verified.ask(self._manager.store, job)
         for warning in ready.warnings:
             log.warn(warning)
         room = Room(job, self._manager.type_of(job.vmid), ready, partial(self.call, job))
@@ -332,7 +327,7 @@ class Sender:
         progress = self.progress[job.id]
         progress.fresh = ready.fresh
         progress.is_bulk = any(
-            _is_bulk(ready, point.disks[key], base) for key in sizes.keys() - {*STATE_DISKS}
+            _mode(ready, point.disks[key], base) is not Send.CHANGES for key in sizes.keys() - {*STATE_DISKS}
         )
         loops = [progress.logger(log)]
         loops += [] if self.has_old_target(job) else [progress.saver(point.id, save)]
@@ -373,9 +368,7 @@ class Sender:
             if key not in ready.fresh:
                 extents[key] = extents_of(remainders[key].to_send, size)
             sending = sum(extent.length for extent in extents[key])
-            mode = (
-                Send.DIFFERENCES if disk.is_estimate and key not in ready.fresh else _mode(ready, disk, base)
-            )
+            mode = _mode(ready, disk, base)
             log.line(detail(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})"))
         return extents
 
@@ -385,6 +378,8 @@ class Sender:
         """Returns what must be sent of a disk that has a volume on the target, and what must be compared."""
         disk, unsent, suspects = point.disks[key], BlockSet(), BlockSet()
         drafted = _drafted(ready.replica.draft, key, base) if disk.incremental else None
+        if base == await self._origin(job):
+            drafted = None  # no run has made it: Kvorum 0.5 takes it from a failed node's write-intent log
         if drafted is None and _mode(ready, disk, base) is not Send.CHANGES:
             suspects = all_blocks(size)
             if ready.replica.draft is not None and not disk.incremental and key not in STATE_DISKS:
@@ -392,7 +387,7 @@ class Sender:
         else:
             changes = await asyncio.to_thread(_data_extents, disk, recorded=True)
             changed = await asyncio.to_thread(blocks_of, changes)
-            doubtful = changed if disk.is_estimate else await self._trims(disk, _volume(point, key), changes)
+            doubtful = await self._trims(disk, _volume(point, key), changes)
             suspects, unsent = drafted or (suspects, unsent)
             unsent = (unsent | changed) - doubtful
             suspects = (suspects | doubtful | self._suspected.get(job.id, {}).get(key, BlockSet())) - unsent
@@ -579,10 +574,6 @@ def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
     newest = ready.replica.newest
     incremental = disk.incremental and newest is not None and newest.bitmap_id == base
     return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
-
-
-def _is_bulk(ready: Ready, disk: PointDisk, base: str) -> bool:
-    return disk.is_estimate or _mode(ready, disk, base) is not Send.CHANGES
 
 
 def _drafted(draft: Draft | None, key: str, base: str) -> tuple[BlockSet, BlockSet] | None:

@@ -243,8 +243,8 @@ class QemuStarter:
             guest = await self._finish_start(launch, qemu, helpers, options)
             await locks.hand_to_qemu(guest.monitor, launch.lock_fds)
             await self.drives.record_use(launch.config.disks.values())
-            if is_tracked:  # while QEMU waits for saved memory, it can't write to a log
-                await self.tracker.opened(guest.vmid, guest.drives, guest, logs=not options["incoming"])
+            if is_tracked:
+                await self.tracker.opened(guest.vmid, guest.drives, guest)
             return guest
         except BaseException:
             await asyncio.shield(_kill([*filter(None, [qemu]), *helpers.values()]))

@@ -186,13 +186,10 @@ class Graph:
     async def _connect(self, endpoint: Endpoint) -> dict[str, str]:
         """Add the switches and the children of the quorums. Returns each disk's block node."""
         guest, starter = self._guest, self._starter
-        if not guest.record.synchronous:  # QEMU can't put a switch below a log's filter
-            await starter.tracker.end_logs(guest)
         async with guest.rewiring:
             disks = await block_nodes.add_switches(guest.monitor, endpoint.disks)
         if not guest.record.synchronous:
             starter.update_record(guest, msgspec.structs.replace(guest.record, synchronous=True))
-            await starter.tracker.resume_logs(guest)
         if endpoint.key:
             folder = self._keys_folder
             await durable.in_thread(secret.write, folder, starter.resources, guest.vmid, endpoint.key)

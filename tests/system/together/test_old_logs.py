@@ -1,0 +1,42 @@
+"""Tests that nothing relies on the write-intent logs that Kvorum 0.5 has left."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+from guest_copies import power
+from system.together.test_tracked_changes import DATA_MIB, Disk, world_fixture  # noqa: F401
+from three_nodes import until
+
+from kvorum.replication.jobs import verified
+from kvorum.replication.jobs.config import jobs
+
+
+@pytest.mark.parametrize(
+    ("mode", "entry", "use"),
+    [
+        ("async", {"positions": {}}, "migration"),
+        ("sync", {"asked_for": 4e9}, "migration"),
+        ("sync", {"asked_for": 4e9}, "start"),
+    ],
+)
+async def test_a_replica_that_may_rest_on_a_log_is_compared_before_it_is_used(world, mode, entry, use):
+    disk, cluster = Disk(world.cluster), world.cluster
+    await disk.create(mode=mode, verify="never")
+    await power(cluster, "stop")
+    await until(lambda: world.state.is_marked)
+    disk.write_by_hand(9, 5)
+    await disk.tracker.restamp(100)  # as after a log that has missed this write
+    job = jobs(cluster.store)["100-0"]
+    if use == "start":
+        await verified.update(cluster.store, job, **entry)
+        assert "in sync" not in (await power(cluster, "start")).log
+    else:
+        await power(cluster, "start")
+        await cluster.run_replication(100)
+        await verified.update(cluster.store, job, **entry)
+        await disk.operate("POST", "migrate", target="n2", online=1, **{"with-local-disks": 1})
+    await disk.replicates_reading(2 * DATA_MIB + 4)
+    subprocess.run(["qemu-io", "-rU", "-c", "read -q -P 9 5M 1M", disk.image], check=True)
+    await disk.replicates_reading(0)
