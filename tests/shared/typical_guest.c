@@ -87,7 +87,7 @@ enum { HAS_DRIVER = 3, IS_READY = 7, HAS_NEXT = 1, DEVICE_WRITES = 2 };
 
 struct descriptor { const void *address; u32 high, length; u16 flags, next; };
 struct queue {
-    struct descriptor descriptors[1024] __attribute__((aligned(4096))); /* with room for the two rings */
+    struct descriptor descriptors[2048] __attribute__((aligned(4096))); /* up to 1024, and the two rings */
     volatile struct { u16 flags, index, heads[]; } *offered;
     volatile struct { u16 flags, index; struct { u32 head, length; } entries[]; } *used;
     u16 port, number, size, filled, head, next_index;
