@@ -23,6 +23,7 @@ from kvorum.backup.archive import compression, extents, header
 from kvorum.backup.archive.reader import ArchiveReader
 from kvorum.container.inside import backups
 from kvorum.core.errors import KvorumError
+from kvorum.storage.images import qcow2
 from kvorum.storage.imports import ova, ovf
 from kvorum.storage.imports.vmware import plan, sparse, vmdk, vmx
 from kvorum.vm.cloudinit import disc
@@ -164,3 +165,9 @@ def test_a_vm_with_thousands_of_disks_is_refused_before_they_are_read() -> None:
     text = vmx_text({key: value for slot in slots for key, value in drive(slot, "a.vmdk").items()})
     with pytest.raises(KvorumError, match="more than 64 disks"):
         vmx.parse(text.encode(), "a.vmx")
+
+
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_file_that_ends_within_the_header_is_no_qcow2_image(version: int) -> None:
+    data = (qcow2.MAGIC + version.to_bytes(4, "big")).ljust(104, b"\0")
+    assert [size for size in range(105) if qcow2.header(io.BytesIO(data[:size]))] == [104]

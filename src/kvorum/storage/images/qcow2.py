@@ -63,7 +63,7 @@ def fields(file: BinaryIO) -> Fields | None:
 
 def header(file: BinaryIO) -> Header | None:
     """Returns an image's header, or ``None`` if the file is not qcow2. Blocks. Raises ``OSError``."""
-    if (head := fields(file)) is None:
+    if file.seek(0, os.SEEK_END) < _FIELDS.size or (head := fields(file)) is None:
         return None
     data_file = None
     if head.incompatible_features & _HAS_DATA_FILE:
