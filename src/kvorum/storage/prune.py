@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.core import property_string
@@ -78,11 +78,13 @@ def parse(text: str) -> dict[str, int]:
     return rules
 
 
-def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
+def mark_backups(
+    volumes: Iterable[Volume], rules: Mapping[str, int], doubted: Container[str] = ()
+) -> list[Backup]:
     """Decides which backups to keep, by retention rules such as ``{"keep-last": 3}``.
 
     Returns every backup with the decision in its ``mark``, grouped by guest and newest first. A backup that
-    has failed its test displaces only others that have failed.
+    has failed its test displaces only others that have failed. The volume ids in ``doubted`` count as failed.
     """
     groups: dict[tuple[str, int, str], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
@@ -99,7 +101,11 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
     for (type, vmid, _), backups in groups.items():
         backups.sort(key=lambda backup: (_unix_time(backup[0]), backup[1].volid), reverse=True)
         times = [backup_time for backup_time, _ in backups]
-        sound = [index for index, (_, volume) in enumerate(backups) if not volume.has_failed]
+        sound = [
+            index
+            for index, (_, volume) in enumerate(backups)
+            if not volume.has_failed and volume.volid not in doubted
+        ]
         keep_indexes = indexes_to_keep(times, rules) - {*sound}
         keep_indexes |= {sound[place] for place in indexes_to_keep([times[index] for index in sound], rules)}
         result += [

@@ -53,8 +53,19 @@ def held(node: str, *days: int, **attributes: Any) -> list[Held]:
             "n2:1",
         ),
         (held("n1", 1) + held("n1", 2, 3, verification=FAILED), [], "n1:2"),
+        (held("n1", 1) + held("n1", 2, verification=FAILED), held("n2", 1, verification=FAILED), "n1:1"),
     ],
-    ids=["both", "not copied", "deleted", "moved", "protected", "damaged", "twin passed", "always damaged"],
+    ids=[
+        "both",
+        "not copied",
+        "deleted",
+        "moved",
+        "protected",
+        "damaged",
+        "twin passed",
+        "always damaged",
+        "doubted",
+    ],
 )
 def test_only_a_good_backup_on_the_same_side_displaces_another(
     first: list[Held], second: list[Held], removed: str

@@ -6,7 +6,7 @@ displaces older ones. So both sides keep the same backups, but a side that gets 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from kvorum.backup.twins.places import Place
@@ -33,25 +33,22 @@ class Held(NamedTuple):
 def expired(sides: Sequence[Sequence[Held]], rules: Mapping[str, int]) -> list[Held]:
     """Returns the backups of one guest that the rules don't keep.
 
-    Protecting a backup keeps its twin too. A backup that has failed its test displaces no other backup, and
+    Protecting a backup keeps its twin too. A backup that has failed its test displaces no sound backup, and
     neither does its untested twin, which may have the same fault.
     """
     protected = {each.moment for side in sides for each in side if each.volume.protected}
     failed = {each.moment for side in sides for each in side if each.test == "failed"}
-
-    def is_good(backup: Held) -> bool:
-        return backup.test == "ok" or backup.moment not in failed
-
     result = []
     for side in sides:
         counted = [each for each in side if each.moment not in protected]
-        of_all, of_good = _unkept(counted, rules), _unkept(filter(is_good, counted), rules)
-        result += [each for each in counted if each.moment in (of_good if is_good(each) else of_all)]
+        # A side can have a backup in several places. One that has passed its test stands for them all.
+        distinct = {
+            each.moment: each for each in sorted(counted, key=lambda each: each.test == "ok")
+        }.values()
+        doubted = {each.volume.volid for each in distinct if each.moment in failed and each.test != "ok"}
+        marked = prune.mark_backups((each.volume for each in distinct), rules, doubted)
+        unkept = {prune.parse_backup_name(each.volid) for each in marked if each.mark == "remove"}
+        result += [each for each in counted if each.moment in unkept]
     # Only the tested backup has the result. Without it, its twin would pass for a good one.
     untested = {each.moment for side in sides for each in side if not each.test and each not in result}
     return [each for each in result if each.test != "failed" or each.moment not in untested]
-
-
-def _unkept(backups: Iterable[Held], rules: Mapping[str, int]) -> set[object]:
-    marked = prune.mark_backups({each.moment: each.volume for each in backups}.values(), rules)
-    return {prune.parse_backup_name(each.volid) for each in marked if each.mark == "remove"}
