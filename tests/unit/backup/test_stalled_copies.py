@@ -1,5 +1,6 @@
-"""Tests that a second copy counts as progress only while it moves."""
+"""Tests that a second copy counts as progress only while it moves, and that a hopeless one ends."""
 
+import contextlib
 from pathlib import Path
 from unittest.mock import AsyncMock, MagicMock, Mock
 
@@ -33,3 +34,20 @@ async def test_a_copy_that_stands_still_is_a_problem(tmp_path: Path, monkeypatch
     with pytest.raises(KvorumError, match="enough"):
         await twins._copy(owed, Place("local", "n2"), Mock())
     assert shown == [("backup-catching-up", "n2"), ("backup-copy-failed", ""), ("backup-catching-up", "n2")]
+
+
+@pytest.mark.parametrize("frozen", ["", "another cluster uses it"])
+async def test_a_damaged_backup_that_is_frozen_is_not_copied_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, frozen: str
+) -> None:
+    """Any other stays owed until its damage is on record, because it would pass for a sound one."""
+    storages = MagicMock(of=lambda _: AsyncMock())
+    storages.volumes.frozen.return_value = frozen
+    storages.volumes.save_verification = AsyncMock(side_effect=KvorumError("it can't be changed"))
+    copier = Mock(copy=AsyncMock(side_effect=debts.DamagedSource("a wrong checksum")))
+    twins = debts.Twins(Mock(node="n1"), storages, Mock(), copier, tmp_path)
+    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock()}))
+    owed = twins._open[VOLUME] = debts._Open(Mock(), Mock(volume=VOLUME))
+    with contextlib.suppress(KvorumError):
+        await twins._copy(owed, Place("local", "n2"), Mock())
+    assert (VOLUME in twins._open) == (not frozen)

@@ -325,7 +325,8 @@ class Twins:
         except DamagedSource as error:
             owed.damage = str(error)
             log.warn(f"no second copy: {error}; back the guest up again")
-            await self._storages.volumes.save_verification(volume, str(error), failed=True)
+            if not self._storages.volumes.frozen(volume):
+                await self._storages.volumes.save_verification(volume, str(error), failed=True)
             listed = None
         except Impossible as error:
             log.warn(f"'{volume}' gets no second copy: {error}")
