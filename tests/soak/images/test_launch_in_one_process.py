@@ -131,7 +131,7 @@ async def test_the_vm_starts_and_takes_a_snapshot_and_the_next_one_needs_no_down
         == "VM 100 will have the address 192.0.2.7 when it has booted: ssh debian@192.0.2.7"
     )
     assert world.log.warnings == [] and world.node.manager.qemu(100) is not None
-    assert settings["scsi0"].endswith("/100/vm-100-disk-0.qcow2,discard=on,size=16M")
+    assert settings["scsi0"].endswith("/100/vm-100-disk-0.qcow2,discard=on,iothread=1,size=16M")
     assert (settings["sshkeys"], settings["cores"], settings["boot"]) == (KEY, "1", "order=scsi0")
     await world.call(f"POST {VM}/snapshot", vmid=100, snapname="first")
     assert [row["way"] for row in (await world.call(f"GET {LAUNCH}"))["reached"]] == ["ssh debian@192.0.2.7"]
@@ -177,7 +177,7 @@ async def test_vms_share_a_base_that_goes_when_nobody_needs_it(
 
 async def test_a_full_copy_needs_no_base_and_is_never_smaller_than_its_image(world: World) -> None:
     settings = await world.launch(full=1, **{"disk-size": "1M"})
-    assert settings["scsi0"] == "local:100/vm-100-disk-0.qcow2,discard=on,size=8M"
+    assert settings["scsi0"] == "local:100/vm-100-disk-0.qcow2,discard=on,iothread=1,size=8M"
     await world.call(f"POST {VM}/template", vmid=100)
 
 

@@ -53,7 +53,7 @@ def test_an_image_is_imported_as_a_disk(page: Page, server: Any) -> None:
     press(page, "Add")
     expect(row(page, "scsi1")).to_be_visible()
     assert last_request(server)[2] == {
-        "scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2,discard=on"
+        "scsi1": "shared:0,import-from=local:import/old.vmdk,format=qcow2,discard=on,iothread=1"
     }
 
 

@@ -145,11 +145,16 @@ class TestHardware:
         visit(page, "100/hardware")
         add(page, "Disk")
         page.locator("#storage").select_option("local")
+        for bus, count in (("sata", 0), ("virtio", 1), ("scsi", 1)):
+            page.locator("#bus").select_option(bus)
+            expect(page.locator("#iothread:checked")).to_have_count(count)
         page.locator("#gib").fill("4")
         page.locator("#format").select_option("raw")
         press(page, "OK")
         expect(row(page, "Disk scsi1")).to_contain_text("4 GiB")
-        assert {"scsi1": "local:4,format=raw,discard=on,ssd=1"} in [r[2] for r in server.world.requests]
+        assert {"scsi1": "local:4,format=raw,discard=on,iothread=1,ssd=1"} in [
+            r[2] for r in server.world.requests
+        ]
         choose(page, "Disk scsi1", "Enlarge…")
         page.locator("#size").fill("2")
         press(page, "Enlarge…")

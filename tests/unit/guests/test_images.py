@@ -153,3 +153,20 @@ async def test_the_agent_counts_only_for_the_card() -> None:
 def test_a_launch_names_only_a_way_that_lets_its_owner_in(name: str, given: list[str], way: str) -> None:
     settings = {"ciuser": "me", **dict.fromkeys(given, "x")}
     assert plan.way_in(catalogue.find("", name), settings, 100, "2001:db8::7") == way
+
+
+@pytest.mark.parametrize(
+    ("lines", "given", "has_thread"),
+    [
+        ("", {}, True),
+        ("", {"scsihw": "virtio-scsi-pci"}, False),
+        ("\tdisk virtio0\n", {"scsihw": "lsi"}, True),
+        ("\tdisk sata0\n", {}, False),
+    ],
+)
+def test_the_disk_gets_an_iothread_where_that_works(
+    lines: str, given: dict[str, str], has_thread: bool
+) -> None:
+    image = catalogue.find(OWN + lines, "own")
+    chosen = plan.settings(image, plan.SIZES["small"], given, vmid=100, storage="a", format="raw", bridge="b")
+    assert ("iothread=1" in chosen[image.disk]) == has_thread

@@ -179,6 +179,7 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
             node={draft.node}
             disk={disk}
             isNew
+            offersThread={bus === "scsi"}
             prefix={`scsi${number}-`}
             error={errors[`${bus}${number}`]}
             onChange={(next) => change(number, next)}

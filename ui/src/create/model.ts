@@ -4,7 +4,7 @@
 
 import type { Settings } from "../api/guest";
 import { printNic, type Nic } from "../guest/properties";
-import type { DiskForm } from "../hardware/disk";
+import { withoutThread, type DiskForm } from "../hardware/disk";
 import type { CpuForm } from "../hardware/fields";
 
 /** Windows 11 can only be installed with UEFI, a TPM 2.0, 4 GiB of memory and a disk of 64 GB. */
@@ -53,7 +53,8 @@ export function settingsOf(
   printCd: (cd: string) => string,
 ): Settings {
   const bus = busOf(draft);
-  const disks = Object.fromEntries(draft.disks.map((disk, number) => [`${bus}${number}`, printDisk(disk)]));
+  const forms = bus === "scsi" ? draft.disks : draft.disks.map(withoutThread);
+  const disks = Object.fromEntries(forms.map((disk, number) => [`${bus}${number}`, printDisk(disk)]));
   const imported = draft.disks.findIndex(({ image }) => image);
   const order = [`${bus}${imported}`, draft.cd && "ide2", draft.nic && "net0"].filter(Boolean);
   return {

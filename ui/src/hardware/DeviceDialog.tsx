@@ -13,7 +13,7 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 import { driveFile } from "./describe";
 import { EnrollDialog } from "./EnrollDialog";
-import { diskValue, DEFAULT_DISK, readDisk } from "./disk";
+import { canHaveThread, diskValue, DEFAULT_DISK, readDisk, withoutThread } from "./disk";
 import { BUSES, CdFields, cdValue, DiskFields } from "./drives";
 import {
   CpuFields,
@@ -131,13 +131,14 @@ function DiskDialog({
   const [bus, setBus] = useState("scsi");
   const [disk, setDisk] = useState(text === undefined ? DEFAULT_DISK : readDisk(text));
   const key = device?.key ?? freeKey(bus, usedKeys);
+  const offersThread = canHaveThread(key, config.scsihw);
   return (
     <SettingsDialog
       guest={guest}
       config={config}
       onClose={onClose}
       title={device ? t.hardware.editOf(key) : t.hardware.addOf(t.hardware.kinds.disk)}
-      getChanges={() => ({ [key]: diskValue(disk) })}
+      getChanges={() => ({ [key]: diskValue(device || offersThread ? disk : withoutThread(disk)) })}
       asTask={device === undefined}
       ready={device !== undefined || (disk.storage !== "" && disk.gib !== "")}
       fields={[key]}
@@ -158,6 +159,7 @@ function DiskDialog({
             node={guest.node}
             disk={disk}
             onChange={setDisk}
+            offersThread={offersThread}
             isNew={device === undefined}
             error={errors[key]}
           />

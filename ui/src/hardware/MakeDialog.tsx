@@ -15,6 +15,7 @@ import { useTaskFocus } from "../tasks/focus";
 import { bootDevices, bootOrder } from "../options/model";
 import type { Guest } from "../tree/model";
 import { useDefaultFormat } from "./defaultFormat";
+import { importOptions } from "./disk";
 import { BUSES, ImportField, StorageField } from "./drives";
 import { nextSettingsOf, usedKeysOf } from "./model";
 
@@ -58,7 +59,10 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
     efi: () => ({ [key]: `${storage}:1,efitype=4m${enrollKeys ? ",pre-enrolled-keys=1" : ""}${format}` }),
     tpm: () => ({ [key]: `${storage}:1,version=v2.0` }),
     rng: () => ({ [key]: "source=/dev/urandom,max_bytes=1024,period=1000" }),
-    import: () => ({ [key]: `${storage}:0,import-from=${source}${format},discard=on`, ...boot }),
+    import: () => ({
+      [key]: `${storage}:0,import-from=${source}${format},${importOptions(key, settings.scsihw)}`,
+      ...boot,
+    }),
     cloudinit: () => ({ [key]: `${storage}:cloudinit` }),
   };
   const ready = kind === "rng" || (isKnown && storage !== "" && (kind !== "import" || source !== ""));

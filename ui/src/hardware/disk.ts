@@ -19,8 +19,21 @@ export const DEFAULT_DISK: DiskForm = {
   storage: "",
   gib: "32",
   format: "",
-  options: { discard: "on", ssd: "1" },
+  options: { discard: "on", iothread: "1", ssd: "1" },
 };
+
+/** Returns whether a disk can have an I/O thread. `key` is its bus, or a key such as `scsi0`. */
+export const canHaveThread = (key: string, scsihw: unknown): boolean =>
+  key.startsWith("virtio") || (key.startsWith("scsi") && scsihw === "virtio-scsi-single");
+
+export const withoutThread = (disk: DiskForm): DiskForm => ({
+  ...disk,
+  options: { ...disk.options, iothread: undefined },
+});
+
+/** Returns the options of an imported disk whose dialog has no fields for them. */
+export const importOptions = (key: string, scsihw: unknown): string =>
+  canHaveThread(key, scsihw) ? "discard=on,iothread=1" : "discard=on";
 
 /** Returns whether a volume is a disk image that can be imported. */
 export const isDiskImage = (volid: string): boolean =>

@@ -25,12 +25,13 @@ interface DiskProps {
   disk: DiskForm;
   onChange: (disk: DiskForm) => void;
   isNew: boolean;
+  offersThread: boolean;
   error?: string | undefined;
   /** A prefix for the ids of the fields, if there are several disks. */
   prefix?: string;
 }
 
-export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: DiskProps) {
+export function DiskFields({ node, disk, onChange, isNew, offersThread, error, prefix = "" }: DiskProps) {
   const { t } = useLanguage();
   const storages = useStorages(node).data;
   const { formatOn, isKnown } = useDefaultFormat(node);
@@ -90,6 +91,15 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
         checked={disk.options.discard === "on"}
         onChange={(on) => set({ discard: on ? "on" : isNew ? "ignore" : undefined })}
       />
+      {offersThread && (
+        <CheckField
+          id={`${prefix}iothread`}
+          label={t.hardware.iothread}
+          description={t.hardware.iothreadText}
+          checked={/^(1|on|yes|true)$/i.test(disk.options.iothread ?? "")}
+          onChange={(on) => set({ iothread: on ? "1" : undefined })}
+        />
+      )}
       <CheckField
         id={`${prefix}ssd`}
         label={t.hardware.ssd}

@@ -128,6 +128,9 @@ export const deGuest: Shape<typeof enGuest> = {
     cache: "Cache",
     discard: "Discard",
     discardText: "Platz, den die VM freigibt, bekommt der Storage zurück (TRIM).",
+    iothread: "I/O-Thread",
+    iothreadText:
+      "Die Festplatte bekommt einen eigenen Thread. Andere Festplatten und die Anzeige bremsen sie dann nicht.",
     ssd: "Der VM als SSD anzeigen",
     noBackup: "Von Sicherungen ausschließen",
     readLimit: "Leselimit (MB/s)",
@@ -246,7 +249,7 @@ export const deGuest: Shape<typeof enGuest> = {
     restore: "Wiederherstellen",
     shutDownAndRestore: "Herunterfahren und wiederherstellen",
     detaches: (keys) =>
-      `Sicherungen lassen ${keys} aus: Die Daten bleiben erhalten, müssen aber neu angehängt werden.`,
+      `Sicherungen lassen ${keys} aus: Die Daten bleiben erhalten, müssen aber eventuell neu angehängt werden.`,
     losesSnapshots: (count) =>
       count === 1 ? "Auch der Snapshot geht verloren." : `Auch die ${count} Snapshots gehen verloren.`,
     restoreOf: (when) => `Sicherung vom ${when} wiederherstellen`,

@@ -125,6 +125,8 @@ export const enGuest = {
     cache: "Cache",
     discard: "Discard",
     discardText: "Space that the VM frees is given back to the storage (TRIM).",
+    iothread: "I/O thread",
+    iothreadText: "The disk gets its own thread, so other disks and the display don't delay it.",
     ssd: "Shown to the VM as an SSD",
     noBackup: "Exclude from backups",
     readLimit: "Read limit (MB/s)",
@@ -241,7 +243,8 @@ export const enGuest = {
     protected: "Pin the backup, so that nothing deletes it",
     restore: "Restore",
     shutDownAndRestore: "Shut down and restore",
-    detaches: (keys: string) => `Backups leave out ${keys}: that data stays, but you must attach it again.`,
+    detaches: (keys: string) =>
+      `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
     losesSnapshots: (count: number) =>
       count === 1 ? "Its snapshot is lost too." : `Its ${count} snapshots are lost too.`,
     restoreOf: (when: string) => `Restore the backup of ${when}`,

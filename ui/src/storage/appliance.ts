@@ -3,6 +3,7 @@
 import type { Settings } from "../api/guest";
 import type { Appliance } from "../api/storage";
 import { printNic } from "../guest/properties";
+import { importOptions } from "../hardware/disk";
 import { filled, type Values } from "../shell/values";
 
 export const isAppliance = (volid: string): boolean => /^[^:]+:import\/[^/]+\.ov[af]$/i.test(volid);
@@ -14,8 +15,10 @@ export const isAppliance = (volid: string): boolean => /^[^:]+:import\/[^/]+\.ov
 export function applianceSettings(appliance: Appliance, form: Values, format: string): Settings {
   const inFormat = format === "" ? "" : `,format=${format}`;
   const { storage = "", bridge = "", keepMacs, name, ...rest } = form;
+  const { scsihw } = appliance["create-args"];
   const disks = Object.entries(appliance.disks).map(
-    ([key, file]) => [key, `${storage}:0,import-from=${file}${inFormat},discard=on`] as const,
+    ([key, file]) =>
+      [key, `${storage}:0,import-from=${file}${inFormat},${importOptions(key, scsihw)}`] as const,
   );
   const nics = Object.entries(bridge === "" ? {} : appliance.net).map(
     ([key, { model, macaddr = "" }]) =>

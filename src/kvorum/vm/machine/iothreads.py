@@ -15,8 +15,12 @@ def thread_of(config: VmConfig, key: str) -> str | None:
     disk = config.disks.get(key)
     if disk is None or not disk.flag("iothread"):
         return None
-    has_controller = key.startswith("scsi") and config.text("scsihw") == "virtio-scsi-single"
-    return thread_name(key) if has_controller or key.startswith("virtio") else None
+    return thread_name(key) if can_have_thread(key, config.text("scsihw")) else None
+
+
+def can_have_thread(key: str, scsihw: str) -> bool:
+    """Returns whether ``iothread=1`` has an effect on a disk such as ``scsi0``."""
+    return key.startswith("virtio") or (key.startswith("scsi") and scsihw == "virtio-scsi-single")
 
 
 def thread_name(key: str) -> str:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from kvorum.operations.vm.images.catalogue import Image
 from kvorum.storage.model import Capabilities
+from kvorum.vm.machine.iothreads import can_have_thread
 
 DEFAULT_BRIDGE = "vmbr0"
 CONSOLE = "qm terminal"
@@ -94,7 +95,9 @@ def settings(
             chosen[key] = str(max(least, int(text)))
     if chosen.get("bios") == "ovmf":
         chosen["efidisk0"] = f"{storage}:1,efitype=4m,format={format}"
-    return {**chosen, **given, image.disk: f"{storage}:{size.disk_gib},discard=on,format={format}"}
+    chosen |= given
+    thread = ",iothread=1" if can_have_thread(image.disk, chosen["scsihw"]) else ""
+    return {**chosen, image.disk: f"{storage}:{size.disk_gib},discard=on,format={format}{thread}"}
 
 
 def way_in(image: Image, chosen: Mapping[str, str], vmid: int, address: str) -> str:
