@@ -11,6 +11,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.lifecycle import power as lifecycle
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
@@ -57,6 +58,21 @@ async def test_a_running_guest_with_ha_and_a_replica_goes_back_to_each_kind(thre
         await until(lambda: (nodes.runs_on(100), nodes.ha_state(100)) == ("n1", "started"))
         assert nodes.read(100) == byte
     assert "so are its snapshots (1)" in text
+
+
+async def test_going_back_keeps_the_disk_that_its_question_names(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0="local:0.001", scsi1="local:0.001")
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    volume = nodes.config(100).disks["scsi1"].file
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi1": f"{volume},backup=0"})
+    with pytest.MonkeyPatch.context() as patch:
+        old = NodeVersions([NodeVersion("n1", True, Advertised("0.5.0"))])
+        patch.setattr(reader, "node_versions", lambda _: old)
+        assert "detaches" not in (await nodes.call("GET", PATH))["entries"][0]
+    assert "scsi1: that data stays" in await act(nodes, "go-back", "backup")
+    assert nodes.config(100).settings["unused0"] == volume
+    assert volume in [row["volid"] for row in await nodes.call("GET", "/nodes/n1/storage/local/content")]
 
 
 async def test_going_back_displaces_no_restore_point_and_names_the_way_back(three_nodes: ThreeNodes) -> None:

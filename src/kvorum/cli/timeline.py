@@ -149,7 +149,7 @@ class _Planner:
             if "storage" not in self._options:
                 loss += " Its disks go to the storages that they had then, unless you add --storage."
             if keys := ", ".join(entry.get("detaches", ())):
-                loss += f" Backups leave out {keys}: that data stays, but you must attach it again."
+                loss += f" Backups leave out {keys}: that data stays, but you may have to attach it again."
             call = self._restore(
                 home or self._node, {"vmid": self._vmid, "force": str(int(bool(home))), **power}
             )

@@ -58,7 +58,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     earlier: bool | None = None
     """Whether the entry is of another guest that had this id."""
     detaches: list[str] | None = None
-    """The VM's disks that backups leave out. After going back, the VM is without them."""
+    """The disks or mount points that backups leave out. Going back keeps their data, but may detach them."""
 
 
 class Unseen(msgspec.Struct, frozen=True, kw_only=True):
@@ -159,12 +159,6 @@ def of_backups(
         )  # fmt: skip
         entries.append(entry)
     return entries
-
-
-def detached_by_restore(config: GuestConfig | None) -> list[str]:
-    """Returns the keys of a VM's disks with ``backup=0``. A container keeps such mount points."""
-    disks = config.disks if config and config.type is GuestType.VM else {}
-    return [key for key, disk in disks.items() if not disk.is_cdrom and not disk.flag("backup", True)]
 
 
 def joined(entries: Sequence[Entry]) -> list[Entry]:

@@ -13,6 +13,7 @@ from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.replication.copies.row import CopyRow
 from kvorum.storage import Storages, rights, statistics
 from kvorum.storage.model import Volume
+from kvorum.store.node_versions import node_versions
 from kvorum.timeline import model
 from kvorum.timeline.model import Entry, Place, Timeline, Unseen
 
@@ -40,9 +41,9 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     ]
     entries = model.of_snapshots(config, home) if config else []
     entries += model.of_copies(rows, config)
-    entries += model.of_backups(
-        found, home, config.type if config else None, model.detached_by_restore(config)
-    )
+    is_old = home in node_versions(ctx.store).too_old("0.6")  # its restore may destroy these disks
+    kept = config.left_out_of_backups if config and not is_old else []
+    entries += model.of_backups(found, home, config.type if config else None, kept)
     unseen = model.unseen_nodes(rows, ctx.store.membership.online)
     absent = {each.node for each in unseen}
     unseen += [each for each in (*skipped, *answers) if isinstance(each, Unseen) and each.node not in absent]

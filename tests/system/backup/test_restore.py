@@ -208,6 +208,20 @@ async def test_a_guest_is_overwritten_only_by_force_and_keeps_parts_missing_in_t
         await world.restore(force=True)
 
 
+@pytest.mark.parametrize(
+    "line", ["virtio1: {},backup=0", "virtio2: {},backup=0", "unused4: {}", "\n[PENDING]\nvirtio1: {}"]
+)
+async def test_an_overwritten_guest_keeps_a_volume_that_backups_leave_out(tmp_path: Path, line: str) -> None:
+    world = World(tmp_path / "world")
+    await world.setup(guest=True)
+    system, data = world.config().disks.values()
+    await world.store.write(config_path(100), f"scsi0: {system}\n{line.format(data.file)}\n")
+    await world.restore(force=True)
+    world.assert_sound()
+    assert [disk.file for disk in world.config().unused.values()] == [data.file]
+    assert f"keeps '{data.file}' as unused0" in world.log.text
+
+
 @pytest.mark.parametrize("old", ["", "[RULES]\n"])
 @pytest.mark.parametrize("saved", ["", "[OPTIONS]\n"])
 async def test_an_overwritten_guest_has_the_firewall_rules_of_the_backup(

@@ -12,7 +12,9 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.timeline import listing
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface.encode import plain
 from kvorum.storage.model import Verification, Volume
 from kvorum.timeline import model
@@ -105,11 +107,22 @@ def test_a_clone_has_its_id_checked_first() -> None:
     client.call.assert_called_with("GET", "/cluster/nextid", {"vmid": "200"})
 
 
-def test_going_back_to_a_backup_names_the_disks_that_it_detaches() -> None:
-    config = parse_config(100, f"{DISK}scsi1: local:100/vm-100-disk-1.raw,backup=0\nide2: none,media=cdrom\n")
-    entries = model.of_backups([backup("n1")], "n1", config.type, model.detached_by_restore(config))
+@pytest.mark.parametrize(
+    ("config", "key"),
+    [
+        (parse_config(100, f"{DISK}scsi1: ab:vm-100-disk-1,backup=0\nide2: none,media=cdrom\n"), "scsi1"),
+        (
+            ContainerConfig.parse(
+                100, "rootfs: ab:vm-100-disk-0\nmp0: ab:vm-100-disk-1,mp=/a\nmp1: /b,mp=/b\n"
+            ),
+            "mp0",
+        ),
+    ],
+)
+def test_going_back_to_a_backup_names_the_disks_that_stay(config: GuestConfig, key: str) -> None:
+    entries = model.of_backups([backup("n1")], "n1", GuestType.VM, config.left_out_of_backups)
     listed: Any = plain(model.Timeline(entries=entries, unseen=[], node="n1", type="qemu"))
-    assert "leave out scsi1: " in command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).text
+    assert f"leave out {key}: " in command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).text
 
 
 @pytest.mark.parametrize(("action", "value"), [("pin", "1"), ("unpin", "0")])

@@ -24,7 +24,6 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import Mount
 from kvorum.guests.registry import Registry, config_file, containers, owners
 from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
@@ -270,7 +269,7 @@ def _disks(config: GuestConfig) -> list[Row]:
             rows.append({"id": key, "name": disk.file, "included": False, "reason": "not a volume"})
         if disk.volume is None or disk.is_cdrom or is_cloudinit(disk):
             continue
-        included = disk.flag("backup", True) if config.type is GuestType.VM else Mount(key, disk).backup
+        included = key not in config.left_out_of_backups
         reason = "included" if included else "backup=0"
         rows.append({"id": key, "name": disk.file, "included": included, "reason": reason})
     return rows

@@ -35,7 +35,7 @@ from kvorum.core.task_lines import detail, step
 from kvorum.guests import firewall, windows_passwords
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
-from kvorum.guests.config.references import own_volumes
+from kvorum.guests.config.references import own_volumes, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
@@ -47,7 +47,6 @@ from kvorum.operations.volumes.creation import MAC_PREFIX
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import Source, StorageError, StorageKind, Storages
 from kvorum.storage.images.protocol import has_file
-from kvorum.storage.names import is_own
 from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
@@ -185,6 +184,8 @@ class Restores:
                 else:
                     await room.guard(self._extract(prepared, new_disks, rate_kib_s, log))
                     await self._manager.gate.commit_new_disks(restoring, before, after)
+            for key, disk in after.unused.items():
+                log.line(f"the VM keeps '{disk.file}' as {key}, because the backup lacks its present data")
             store = self._registry.store
             if secrets := windows_passwords.following(store, after, prepared.plan.passwords):
                 await store.transact(secrets, who=who)
@@ -412,12 +413,14 @@ def _disk(archived: ArchiveDisk, volume: VolumeId) -> Disk:
 def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: VmConfig) -> VmConfig:
     """Returns the restored guest's configuration.
 
-    If the restore overwrites a guest, that guest may have disks for which the backup has no replacement.
-    These disks are kept as unused disks.
+    A guest that is overwritten loses only the disks that its backups cover and that this backup replaces.
+    Its other disks stay as unused ones.
     """
     settings = {**plan.settings, **{key: str(disk) for key, disk in new_disks.items()}}
-    for key, disk in {**before.disks, **before.unused}.items():
-        volume = disk.volume
-        if key not in new_disks and volume is not None and is_own(before.vmid, volume) and not disk.is_cdrom:
-            settings[free_key("unused", settings)] = disk.file
+    covered = new_disks.keys() - before.left_out_of_backups
+    replaced = {disk.volume for key, disk in before.disks.items() if key in covered}
+    for ref in volume_references(before, snapshots=False):
+        is_disk = ref.is_owned and not ref.disk.is_cdrom and ref.key != "vmstate"
+        if is_disk and ref.volume not in replaced and ref.disk.file not in settings.values():
+            settings[free_key("unused", settings)] = ref.disk.file
     return VmConfig.parse(before.vmid, "", before.document.file).edit(settings)

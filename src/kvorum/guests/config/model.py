@@ -226,6 +226,13 @@ class GuestConfig(ABC):
         return dict(disks)
 
     @property
+    def left_out_of_backups(self) -> list[str]:
+        """The keys of the disks whose option ``backup`` is off. A restore never destroys their volumes."""
+        return [
+            key for key, disk in self.disks.items() if not disk.is_cdrom and not disk.flag("backup", True)
+        ]
+
+    @property
     def unused(self) -> dict[str, Disk]:
         """Volumes that belong to the guest but are not attached."""
         return {k: Disk.parse(v) for k, v in self.settings.items() if re.fullmatch(r"unused\d+", k)}

@@ -185,6 +185,10 @@ class ContainerConfig(GuestConfig):
         return {key: Mount(key, disk) for key, disk in disks}
 
     @property
+    def left_out_of_backups(self) -> list[str]:
+        return [key for key, mount in self.mounts.items() if mount.volume is not None and not mount.backup]
+
+    @property
     def cards(self) -> dict[str, Card]:
         """The network cards by key, sorted by their numbers."""
         return self._family("net", Card.parse)

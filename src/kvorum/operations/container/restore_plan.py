@@ -86,7 +86,9 @@ def plan_of(
             warnings.append(f"{key}: the backup's files in {path} are not restored, as this is no new volume")
             backed_up.remove(path)
     for volume in _kept_volumes(present, config, backed_up) if present else ():
-        warnings.append(f"'{volume}' is not in the backup, so the container keeps it as {config.free_unused}")
+        warnings.append(
+            f"the backup lacks the present data of '{volume}', so it stays as {config.free_unused}"
+        )
         config = config.with_unused(Disk(str(volume), {}))
     qcow2 = frozenset(key for key, mount in saved.mounts.items() if mount.disk.file.endswith(".qcow2"))
     return Restored(config, untouched, tuple(warnings), qcow2)
@@ -123,6 +125,7 @@ def _without_mac(card: str) -> str:
 
 def _kept_volumes(present: ContainerConfig, new: ContainerConfig, backed_up: set[str]) -> list[VolumeId]:
     """Returns the overwritten container's volumes that are the last copy of their files, and not in use."""
-    replaced = {mount.volume for mount in present.mounts.values() if mount.path in {"/", *backed_up}}
+    covered = [mount for key, mount in present.mounts.items() if key not in present.left_out_of_backups]
+    replaced = {mount.volume for mount in covered if mount.path in {"/", *backed_up}}
     attached = {mount.volume for mount in new.mounts.values()}
     return [volume for volume in own_volumes(present) if volume not in replaced | attached]

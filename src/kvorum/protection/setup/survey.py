@@ -9,7 +9,6 @@ from collections.abc import Collection
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
 from kvorum.interface import Context
 from kvorum.lifecycle.manager import GuestManager
@@ -81,9 +80,7 @@ async def _data_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[st
         (config.vmid, disk.volume, disk.size_bytes or 0)
         for config in configs
         for key, disk in config.disks.items()
-        if disk.volume is not None
-        and not disk.is_cdrom
-        and disk.flag("backup", config.type is GuestType.VM or key == "rootfs")
+        if disk.volume is not None and not disk.is_cdrom and key not in config.left_out_of_backups
     ]
     used: dict[str, int] = {}
     linked: set[str] = set()

@@ -68,7 +68,8 @@ def test_a_given_root_volume_replaces_all_mount_points() -> None:
 
 def test_an_overwritten_container_keeps_the_volumes_that_the_backup_lacks() -> None:
     present = (
-        "rootfs: old:vm-100-disk-0\nmp0: old:vm-100-disk-1,mp=/data\nmp1: old:vm-100-disk-2,mp=/cache\n"
+        "rootfs: old:vm-100-disk-0\nmp0: old:vm-100-disk-1,mp=/data,backup=1\n"
+        "mp1: old:vm-100-disk-2,mp=/cache\n"
         "mp4: old:vm-100-disk-3,mp=/later,backup=1\nunused3: old:vm-100-disk-4\n"
     )
     config = planned(present=present).config
@@ -76,6 +77,14 @@ def test_an_overwritten_container_keeps_the_volumes_that_the_backup_lacks() -> N
     assert sorted(disk.file for disk in config.unused.values()) == ["old:vm-100-disk-3", "old:vm-100-disk-4"]
     bound = planned(present=present, changes={"mp0": "/srv/data,mp=/data"}).config
     assert "old:vm-100-disk-1" in [disk.file for disk in bound.unused.values()]
+
+
+@pytest.mark.parametrize("path", ["/data", "/data/below", "/cache", "/later"])
+@pytest.mark.parametrize("flag", ["", ",backup=0"])
+def test_an_overwritten_container_keeps_a_volume_that_backups_leave_out(path: str, flag: str) -> None:
+    config = planned(present=f"rootfs: old:vm-100-disk-0\nmp0: old:vm-100-disk-1,mp={path}{flag}\n").config
+    files = [disk.file for disk in (config.disks | config.unused).values()]
+    assert [file for file in files if file.startswith("old:")] == ["old:vm-100-disk-1"]
 
 
 @pytest.mark.parametrize(
