@@ -8,10 +8,7 @@ from kvorum.blocks.nbd import Extent
 
 PIECE_BYTES = 4 << 20
 SCRUB_CYCLE = 32
-"""The number of backups after which every unchanged piece has been verified once.
-
-Each backup reads back 1/32 of the unchanged pieces.
-"""
+"""The number of backups after which every unchanged piece has been read and verified once."""
 
 
 def piece_count(size: int) -> int:
@@ -39,6 +36,13 @@ def overlapped_pieces(extents: Iterable[Extent], size: int) -> bytearray:
     return flags
 
 
-def is_scrubbed(number: int, generation: int) -> bool:
-    """Returns whether a guest's backup number ``generation`` reads this piece back if it is unchanged."""
-    return (number - generation) % SCRUB_CYCLE == 0
+def due_pieces(changed: bytearray, generation: int) -> bytearray:
+    """Returns a flag for each piece that a guest's backup number ``generation`` takes from the disk.
+
+    These are the ``changed`` pieces, and 1/32 of the others in turn. So a write that tracking has missed is
+    not missing for ever, and a piece that was damaged in the backup storage is noticed.
+    """
+    due = changed.copy()
+    for number in range(generation % SCRUB_CYCLE, len(due), SCRUB_CYCLE):
+        due[number] = 1
+    return due

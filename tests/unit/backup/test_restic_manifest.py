@@ -49,6 +49,13 @@ def test_one_cycle_of_backups_reads_each_unchanged_piece_back_once():
     assert sorted(read) == list(range(100))
 
 
+def test_one_cycle_of_backups_finds_untracked_writes_to_empty_and_to_used_pieces():
+    manifest = next_manifest(None, {"d": DiskState(400 * BLOCK, extents([1] * 200), None)}, {}, 0)
+    for _ in range(SCRUB_CYCLE):
+        manifest = next_manifest(manifest, {"d": DiskState(400 * BLOCK, extents([1] * 400), [])}, {}, 0)
+    assert min(manifest.disks["d"].generations) > 1
+
+
 def test_the_stored_format_is_unchanged():
     assert msgspec.json.encode(parse(STORED, "b")).decode() == STORED
 

@@ -21,7 +21,7 @@ from kvorum.backup.pbs import formats, reading
 from kvorum.backup.pbs.formats import CONFIG_FILES, DISK_SUFFIX, File, Index, Invalid, Manifest
 from kvorum.backup.pbs.reading import Scratch
 from kvorum.backup.pbs.session import Request, Session
-from kvorum.backup.pieces import PIECE_BYTES, is_scrubbed, overlapped_pieces, piece_size
+from kvorum.backup.pieces import PIECE_BYTES, due_pieces, overlapped_pieces, piece_size
 from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_search
 from kvorum.backup.worker.jobs import Disk, Notice, Packed, Send
 from kvorum.backup.worker.pieced import in_order
@@ -178,14 +178,18 @@ class _Writer:
             announce_search(disk, 0.0, self._report)
             if previous is not None and self._job.trusts_chunks:
                 self._known.add_all(previous)
-            actions = overlapped_pieces(client.extents(), size).translate(_table(_EMPTY, _READ))
+            actions = overlapped_pieces(disk.data(client), size).translate(_table(_EMPTY, _READ))
             plan = _Plan(disk.device, client, Index(self._scratch.file(), size, self._job.key), "", actions)
         else:
             assert previous is not None
             with disk.open(disk.bitmap) as bitmap:
-                actions = overlapped_pieces(bitmap.extents(), size).translate(_table(_UNCHANGED, _READ))
+                changed = overlapped_pieces(bitmap.extents(), size)
+            actions = due_pieces(changed, self._job.label.number).translate(_table(_UNCHANGED, _READ))
             plan = _Plan(disk.device, client, previous, previous.checksum(), actions)
-            text = f"{disk.export}: {actions.count(_READ)} of {len(actions)} chunks have changed"
+            has_data = overlapped_pieces(disk.data(client, plan.runs(_READ)), size)
+            for number in [number for number in plan.numbers(_READ) if not has_data[number]]:
+                actions[number] = _EMPTY if previous.has_data(number) else _UNCHANGED
+            text = f"{disk.export}: {changed.count(1)} of {len(changed)} chunks have changed"
             self._report(Notice(text=text))
         # QEMU saves a block's old data before the guest overwrites it, unless it knows that nobody needs it.
         for offset, length in plan.runs(_UNCHANGED, _EMPTY):
@@ -288,13 +292,12 @@ def _blob(key: Key | None, chunk: tuple[int, bytes, bytes]) -> bytes:
 
 
 def _read_back(job: Send, client: Client, plans: list[_Plan], files: list[File], report: SendReport) -> None:
-    """Check the digests of all chunks that came from the disks, and of some unchanged ones."""
+    """Check the digests of all chunks that came from the disks."""
 
     def chunks() -> Iterator[tuple[str, int]]:
         for plan in plans:
-            for number in plan.numbers(_READ, _UNCHANGED):
-                is_due = plan.actions[number] == _READ or is_scrubbed(number, job.label.number)
-                if is_due and plan.index.has_data(number):
+            for number in plan.numbers(_READ):
+                if plan.index.has_data(number):
                     yield plan.device, number
 
     keys = () if job.key is None else (job.key,)

@@ -14,7 +14,7 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from kvorum.backup.errors import DamagedArchive
-from kvorum.backup.pieces import PIECE_BYTES, is_scrubbed, overlapped_pieces, piece_count, piece_size
+from kvorum.backup.pieces import PIECE_BYTES, due_pieces, overlapped_pieces, piece_count, piece_size
 from kvorum.blocks.nbd import Extent
 
 FILE = "manifest.json"
@@ -99,14 +99,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
             )
 
     def pieces_to_verify(self) -> Iterator[Piece]:
-        """Yields the pieces to verify after the backup: all new ones, and some of the unchanged ones.
-
-        Unchanged pieces may have been damaged since they were written, so successive backups take turns
-        checking them (see ``SCRUB_CYCLE``).
-        """
-        for piece in self.pieces():
-            if piece.generation == self.generation or is_scrubbed(piece.number, self.generation):
-                yield piece
+        """Yields the pieces that this backup takes from the disks."""
+        return (piece for piece in self.pieces() if piece.generation == self.generation)
 
 
 class DiskState(NamedTuple):
@@ -131,8 +125,8 @@ def next_manifest(
     """Returns the manifest of a new backup. ``base`` is the manifest of the previous backup, if it is usable.
 
     Each piece of a disk has a generation, which identifies the backup that last read the piece. A piece keeps
-    its old generation only if the disk's dirty bitmap shows that the piece is unchanged. All other pieces get
-    the new backup's generation, or ``EMPTY`` if they have no data.
+    its old generation unless it is one of the ``due_pieces``. All other pieces get the new backup's
+    generation, or ``EMPTY`` if they have no data.
     """
     generation = base.generation + 1 if base is not None else 1
     new_disks = {}
@@ -142,10 +136,9 @@ def next_manifest(
         ]
         before = base.disks.get(device) if base is not None else None
         if before is not None and before.size == state.size and state.changed is not None:
-            pieces = zip(
-                overlapped_pieces(state.changed, state.size), generations, before.generations, strict=True
-            )
-            generations = [new if changed else old for changed, new, old in pieces]
+            due = due_pieces(overlapped_pieces(state.changed, state.size), generation)
+            pieces = zip(due, generations, before.generations, strict=True)
+            generations = [new if is_due else old for is_due, new, old in pieces]
         new_disks[device] = Disk(size=state.size, generations=generations)
     return Manifest(generation=generation, created=created, configs=dict(configs), disks=new_disks)
 

@@ -78,7 +78,7 @@ def save(job: Save, report: SendReport) -> Packed:
             changed = None
             if disk.bitmap:
                 changed = stack.enter_context(disk.open(disk.bitmap)).extents()
-            states[disk.device] = DiskState(client.size, client.extents(), changed)
+            states[disk.device] = DiskState(client.size, disk.data(client), changed)
         manifest = next_manifest(base, states, job.configs, int(time.time()))
         zero = manifest.empty_bytes
         reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Literal
 
 import msgspec
 
-from kvorum.blocks.nbd import NbdClient
+from kvorum.blocks.block_set import BlockSet
+from kvorum.blocks.nbd import Extent, NbdClient
 from kvorum.blocks.nbd_handshake import ALLOCATION
 from kvorum.qemu.transport.file import ServedFile
 from kvorum.storage.kinds.pbs import catalog as pbs
@@ -29,10 +31,20 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     bitmap: str = ""
     """The NBD metadata context of the dirty bitmap, if there is one. ``Pack`` ignores it."""
     by_blocks: bool = False
+    allocated: str | None = None
+    """The packed ``BlockSet`` of the disk's data, if its storage knows holes that QEMU can't see."""
 
     def open(self, context: str = ALLOCATION) -> NbdClient:
         """Connect to the disk. This call blocks. Raises ``NbdError``."""
         return NbdClient(self.socket, self.export, context, by_blocks=self.by_blocks)
+
+    def data(self, client: NbdClient, within: Iterable[tuple[int, int]] | None = None) -> Iterator[Extent]:
+        """Yields the ranges that may have data: all, or at least those ``within`` some ranges."""
+        if self.allocated is not None:
+            yield from (Extent(*each, True) for each in BlockSet.unpack(self.allocated).ranges(client.size))
+            return
+        for offset, length in [(0, client.size)] if within is None else within:
+            yield from (each for each in client.extents(offset, offset + length) if each.data)
 
 
 class RawDisk(msgspec.Struct, frozen=True, kw_only=True, tag="raw"):

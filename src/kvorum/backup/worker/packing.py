@@ -22,7 +22,7 @@ from kvorum.backup.archive.extents import CLUSTER_BYTES, ExtentWriter
 from kvorum.backup.archive.header import Device, Header
 from kvorum.backup.errors import BackupError
 from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_search, opened
-from kvorum.backup.worker.jobs import Pack, Packed
+from kvorum.backup.worker.jobs import Disk, Pack, Packed
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
 from kvorum.blocks.nbd import NbdClient
@@ -94,7 +94,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, report: SendRepo
         parts.write(header.render(archive))
         for disk, device, client in zip(job.disks, devices, clients, strict=True):
             announce_search(disk, pace.fraction, report)
-            _write_disk(device.number, client, extents, parts, pace)
+            _write_disk(device.number, disk, client, extents, parts, pace)
         if extent := extents.finish():
             parts.write(extent)
     return pace
@@ -112,8 +112,10 @@ class _Parts:
         self._writeback.add(len(part))
 
 
-def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: PartWriter, pace: Pace) -> None:
-    for index, data in enumerate(_clusters(client)):
+def _write_disk(
+    number: int, disk: Disk, client: NbdClient, extents: ExtentWriter, parts: PartWriter, pace: Pace
+) -> None:
+    for index, data in enumerate(_clusters(disk, client)):
         before = extents.zero_bytes
         if extent := extents.add(number, index, data):
             parts.write(extent)
@@ -121,7 +123,7 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
         pace.step(size, min(size, extents.zero_bytes - before))
 
 
-def _clusters(client: NbdClient) -> Iterator[bytes | None]:
+def _clusters(disk: Disk, client: NbdClient) -> Iterator[bytes | None]:
     """Yield a disk's data in order, in clusters of ``CLUSTER_BYTES``. An empty cluster yields ``None``.
 
     During a backup, QEMU copies a block to a scratch file before the guest overwrites the block. To avoid
@@ -129,7 +131,7 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     (``NbdClient.forget``).
     """
     offset = 0
-    for start, end in _parts_with_data(client):
+    for start, end in _parts_with_data(disk, client):
         yield from (None for _ in range(offset, start, CLUSTER_BYTES))
         for offset in range(start, end, _READ_BYTES):
             data = client.read(offset, min(_READ_BYTES, end - offset))
@@ -139,16 +141,14 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     yield from (None for _ in range(offset, client.size, CLUSTER_BYTES))
 
 
-def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
+def _parts_with_data(disk: Disk, client: NbdClient) -> list[tuple[int, int]]:
     """Returns the ranges of a disk that contain data, as (start, end) offsets.
 
     Each range is rounded outwards to multiples of ``CLUSTER_BYTES``. This function also tells QEMU that the
     backup does not need the rest of the disk (``NbdClient.forget``).
     """
     parts: list[tuple[int, int]] = []
-    for extent in client.extents():
-        if not extent.data:
-            continue
+    for extent in disk.data(client):
         start = extent.offset // CLUSTER_BYTES * CLUSTER_BYTES
         end = min(-(-(extent.offset + extent.length) // CLUSTER_BYTES) * CLUSTER_BYTES, client.size)
         if parts and start <= parts[-1][1]:
