@@ -13,7 +13,7 @@ import contextlib
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -130,7 +130,7 @@ def _pieces(disk: NbdClient, whole: Extent, piece_bytes: int) -> Iterator[Extent
 def copy_ranges(
     source: Export,
     target: Export,
-    ranges: Iterable[Extent],
+    ranges: Sequence[Extent],
     pace: Callable[[int], None],
     progress: Progress,
     *,
@@ -139,12 +139,16 @@ def copy_ranges(
 ) -> None:
     """Copy sorted ranges of a disk, without reading their holes. Blocks, and raises ``NbdError``.
 
+    A range without ``data`` is known to be a hole, and does not count in the progress.
+
     ``pace`` waits until a number of bytes may be sent. A target that ``is_empty`` gets no zeroes, which would
     fill an LVM thin pool. Without ``flush``, the last writes have arrived, but are not durable.
     """
     with source.open() as disk, target.open() as destination:
         writer = Writer(destination, progress)
-        pieces = [piece for each in ranges for piece in _pieces(disk, each, PIECE_BYTES)]
+        holes = {each for each in ranges if not each.data}
+        found = [piece for each in ranges if each.data for piece in _pieces(disk, each, PIECE_BYTES)]
+        pieces = sorted([*holes, *found])
         reads = disk.read_ahead([piece for piece in pieces if piece.data])
         for piece in pieces:
             if progress.stop.is_set():
@@ -159,7 +163,7 @@ def copy_ranges(
                         return
                     if part.data:
                         writer.zero(part.offset, part.length)
-            progress.done_bytes += piece.length
+            progress.done_bytes += 0 if piece in holes else piece.length
             writer.advance(piece.offset + piece.length)
         if flush:
             writer.flush()

@@ -50,7 +50,9 @@ SECOND_COPIES = Feature("second-copies", "A second place for backups", "0.5")
 SETTINGS_BACKUP = Feature("settings-backup", "The backup of the cluster's settings", "0.5")
 FILTER_NODES = Feature("filter-nodes", "The firewall's option 'filter_nodes'", "0.5")
 NETWORKS = Feature("networks", "A network for guests", "0.5")
+QUIET_RUNS = Feature("quiet-runs", "A replication job's option 'freeze'", "0.6")
 FEATURES = (
+    QUIET_RUNS,
     NETWORKS,
     SECOND_COPIES,
     DISK_STATES,

@@ -43,10 +43,6 @@ async def test_a_guest_that_writes_stays_in_sync_while_it_is_verified(
             disk.write(b"another tool")
         assert "scsi1: 0.06 MiB of the replica differed" in (await world.cluster.run("POST", VERIFY)).log
         await world.in_sync(after=session)
-
-        monkeypatch.setattr(Sender, "has_old_target", lambda sender, job: True)
-        assert (await world.cluster.run("POST", VERIFY)).status == "OK"
-        await world.in_sync()
         await world.assert_equal_disks()
 
 

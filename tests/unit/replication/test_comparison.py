@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import hashlib
 import random
@@ -15,7 +14,7 @@ from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.blocks.nbd import Extent
 from kvorum.core.errors import KvorumError
 from kvorum.replication.transfer import comparison
-from kvorum.replication.transfer.comparison import Comparison, LocalSide, OldSide, all_blocks, old_digests
+from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks, old_digests
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.replica import Draft, Point, Replica, completed, detoured, undrafted
 
@@ -58,11 +57,8 @@ async def test_only_suspects_are_read_and_their_differences_are_found(
     one, other = (Disk(size, {n: dice.randrange(3) for n in dice.sample(numbers, 15)}) for _ in range(2))
     suspects = {*dice.sample(numbers, 24)}
 
-    async def call(method: str, key: str, offset: int, length: int) -> str:
-        return base64.b64encode(await old_digests(other.connect, offset, length)).decode()
-
-    remote = [LocalSide(other.connect, None), LocalSide(other.connect, blocks(other.blocks)), OldSide(call)]
-    compared = Comparison("scsi0", size, blocks(suspects), LocalSide(one.connect, None), remote[seed % 3])
+    remote = [LocalSide(other.connect, None), LocalSide(other.connect, blocks(other.blocks))]
+    compared = Comparison("scsi0", size, blocks(suspects), LocalSide(one.connect, None), remote[seed % 2])
     assert await found(compared) == blocks(
         n for n in suspects if one.blocks.get(n, 0) != other.blocks.get(n, 0)
     )

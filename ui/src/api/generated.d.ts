@@ -1241,6 +1241,7 @@ export interface Answers {
       "boot-test"?: string;
       trim?: string;
       verify?: string;
+      freeze?: 0 | 1;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -1265,6 +1266,7 @@ export interface Answers {
       "boot-test"?: string;
       trim?: string;
       verify?: string;
+      freeze?: 0 | 1;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -3829,6 +3831,7 @@ export interface Answers {
       "boot-test"?: string;
       trim?: string;
       verify?: string;
+      freeze?: 0 | 1;
       disable?: 0 | 1;
       comment?: string;
       source?: string;
@@ -3878,6 +3881,7 @@ export interface Answers {
       "boot-test"?: string;
       trim?: string;
       verify?: string;
+      freeze?: 0 | 1;
       disable?: 0 | 1;
       comment?: string;
       source?: string;

@@ -357,6 +357,9 @@ export const deGuest: Shape<typeof enGuest> = {
     },
     bootTestHint:
       "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht die Test-VM danach.",
+    freeze: "Dateisysteme für jeden Lauf einfrieren",
+    freezeHint:
+      "Braucht den Gast-Agenten. Sonst gleicht ein Wiederherstellungspunkt einer Festplatte nach einem Stromausfall.",
     trim: "Trim",
     trims: { "": "nie", "03:00": "täglich um 03:00", "sun 03:00": "sonntags um 03:00" },
     trimHint:

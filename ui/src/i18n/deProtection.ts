@@ -172,7 +172,8 @@ export const deProtection: ProtectionText = {
       spare:
         "Die Kopie hat keine eigenen Daten und wird gelöscht, sobald der Knoten wieder ein Replikat hat.",
       doubted: "Aufbewahrt, weil unklar ist, ob die aktuellen Disks von ihr abstammen.",
-      differs: "Aufbewahrt, weil eine Prüfung einen Unterschied gefunden hat.",
+      differs:
+        "Aufbewahrt, weil eine Prüfung einen Unterschied gefunden hat. Bei einem synchronen Job kann Swapping im Gast harmlose Unterschiede verursachen.",
       undone:
         "Die VM hat diese Disks benutzt, bevor der Cluster zu einer älteren Konfiguration zurückkehrte.",
       neglected: "Kein Job aktualisiert oder löscht diese Kopie.",

@@ -350,6 +350,8 @@ export const enGuest = {
       weekly: "every week",
     },
     bootTestHint: "The target starts the newest restore point without a network, then deletes the test VM.",
+    freeze: "Freeze the file systems for each run",
+    freezeHint: "Needs the guest agent. Otherwise a restore point is like a disk after a power cut.",
     trim: "Trim",
     trims: { "": "never", "03:00": "every day at 03:00", "sun 03:00": "Sundays at 03:00" },
     trimHint:

@@ -166,7 +166,8 @@ export const enProtection = {
       ahead: "The replica was in sync. It is unknown how long after this time.",
       spare: "The copy has no data of its own, and goes when this node has a replica again.",
       doubted: "Kept, because the present disks are not known to descend from it.",
-      differs: "Kept, because a verification has found a difference.",
+      differs:
+        "Kept, because a verification has found a difference. With a synchronous job, swapping in the guest can cause harmless ones.",
       undone: "The VM used these disks before the cluster went back to an older configuration.",
       neglected: "No job updates or deletes this copy.",
     } as Labels,

@@ -295,6 +295,8 @@ function JobDialog({
   const [bootTest, setBootTest] = useState(job?.["boot-test"] ?? "");
   const [verify, setVerify] = useState(job?.verify ?? "");
   const [trim, setTrim] = useState(job?.trim ?? "");
+  const froze = job !== undefined && Boolean(job.freeze ?? true);
+  const [freezes, setFreezes] = useState(froze);
   const withDigest = useDigest(job && jobPath(job.id));
   const { errors, attempt, ...state } = useAttempt(
     "target",
@@ -317,8 +319,12 @@ function JobDialog({
         ...((mode === "sync" || job?.trim) && { trim: (mode === "sync" && trim) || undefined }),
       };
       const unset = Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [key] : []));
-      // Nodes before 0.4 know no mode, so only a change is sent.
-      const changes = { ...settings, mode: mode === oldMode ? undefined : mode };
+      // An older node may not know these options, so only a change is sent.
+      const changes = {
+        ...settings,
+        mode: mode === oldMode ? undefined : mode,
+        freeze: freezes === froze ? undefined : freezes,
+      };
       if (job)
         await withDigest((digest) =>
           changeJob(job.id, { ...changes, delete: unset.join() || undefined, digest }),
@@ -414,6 +420,15 @@ function JobDialog({
         hint={t.replication.rateHint}
         error={errors.rate}
       />
+      {isVm(guest) && (
+        <Checkbox
+          id="freeze"
+          label={t.replication.freeze}
+          description={t.replication.freezeHint}
+          isChecked={freezes}
+          onChange={(_, checked) => setFreezes(checked)}
+        />
+      )}
     </Dialog>
   );
 }

@@ -49,7 +49,7 @@ from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, la
 from kvorum.replication.copies.states import Relation, State, relation
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
-from kvorum.replication.jobs.config import jobs_of
+from kvorum.replication.jobs.config import jobs_of, sync_job
 from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
@@ -352,7 +352,13 @@ class LastStates(Keeper):
         """
         async with self._receiver.exclusive(job):
             replica = await self._own_replica(job)
-            return "" if replica is None else await self._keep(replica, Reason.DIFFERS)
+            if replica is None:
+                return ""
+            synchronous = sync_job(self._manager.store, replica.vmid)
+            earlier = [each for each in await self.of(replica.vmid) if each.reason == Reason.DIFFERS]
+            if earlier and synchronous is not None and synchronous.id == job:
+                return ""  # its guest may cause new differences each month, see ``HARMLESS_IN_SYNC``
+            return await self._keep(replica, Reason.DIFFERS)
 
     async def keep_if_unique(self, job: str) -> None:
         """Secure what the removal of a job's replica would destroy. Raises ``KvorumError``."""

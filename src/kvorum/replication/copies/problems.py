@@ -9,7 +9,8 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
 from kvorum.replication.copies import primary
 from kvorum.replication.copies.last_state import LastState, LastStates
-from kvorum.replication.copies.survey import REASONS, Reason
+from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
+from kvorum.replication.jobs.config import sync_job
 from kvorum.storage import Storages
 from kvorum.store import Store
 
@@ -25,7 +26,7 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
     for vmid in primary.vmids(store):
         if (record := primary.stored(store, vmid)) is not None and record.primary == store.node:
             kept |= {(vmid, copy.node, Reason.DOUBTED) for copy in record.copies if copy.is_doubted}
-    problems = [_own_data(registry, *each) for each in sorted(kept) if registry.owner(each[0]) is not None]
+    problems = [_own_data(store, *each) for each in sorted(kept) if registry.owner(each[0]) is not None]
     by_storage = defaultdict[str, list[LastState]](list)
     for state in states:
         for storage in {name.partition(":")[0] for name in state.all_volumes}:
@@ -37,14 +38,16 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
     return problems
 
 
-def _own_data(registry: Registry, vmid: int, node: str, reason: str) -> Problem:
+def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:
+    registry, job = Registry(store), sync_job(store, vmid)
+    may_be_harmless = reason == Reason.DIFFERS and job is not None and job.target == node
     return Problem(
         code="replica-kept",
         severity=Severity.WARNING,
         object=Object.guest(vmid),
         message=f"{registry.label(vmid)} may lack data that a copy on node {node} has: {REASONS[reason]}.",
         remedy=f"Find the copy with '{registry.timeline(vmid)}', and check a clone of it. "
-        "Then go back to it, or delete it.",
+        "Then go back to it, or delete it." + (f" {HARMLESS_IN_SYNC}" if may_be_harmless else ""),
         values={"vmid": vmid, "target": node, "cause": str(reason)},
     )
 

@@ -43,6 +43,7 @@ REASONS: Mapping[str, str] = {
     Reason.DIFFERS: "a verification has found a difference",
     Reason.UNDONE: "the guest used it before the cluster went back to an older configuration",
 }
+HARMLESS_IN_SYNC = "In sync, harmless differences arise if a guest changes data while writing it, as in swap."
 
 
 class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):

@@ -59,6 +59,8 @@ class Job:
     """The schedule on which the guest of a synchronous job leaves sync for a trim, or ``None`` for never."""
     verify: CalendarEvent | None = None
     """The schedule on which the replica is verified, or ``None`` for never."""
+    freezes: bool = True
+    """Whether scheduled runs freeze a VM's file systems. New jobs get ``freeze 0``; older ones lack it."""
 
 
 def jobs(store: Store) -> Mapping[str, Job]:
@@ -141,6 +143,7 @@ def _job(section: Section) -> Job | None:
         rate_bytes_s=rate,
         points=max(1, int(points)) if points.isdecimal() else 1,
         is_sync=section.options.get("mode") == SYNC,
+        freezes=section.flag("freeze", True, invalid=True),
     )
 
 

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -33,7 +34,7 @@ from kvorum.replication.jobs.freshness import Freshness, Unusable
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.sync.source import Sessions
-from kvorum.replication.transfer import carried, contents
+from kvorum.replication.transfer import carried, contents, renewal
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sender, Sent, replicated
 from kvorum.storage import Storages
@@ -89,6 +90,7 @@ class Follower:
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
         self._checked: dict[str, _Traces] = {}
         """The traces of each stopped guest when its replica got everything."""
+        self._baselines: dict[str, renewal.Baseline] = {}
         self.is_waiting = False
         """Whether the result of ``due`` may change without an event."""
 
@@ -101,7 +103,7 @@ class Follower:
 
         ``jobs`` are the enabled jobs of this node, and ``reachable`` are the nodes whose daemons run.
         """
-        for known in (self._seen, self._changed, self._was_usable, self._checked):
+        for known in (self._seen, self._changed, self._was_usable, self._checked, self._baselines):
             for id in known.keys() - jobs.keys():
                 del known[id]
         self._disks.keep_only({job.vmid for job in jobs.values()})
@@ -139,6 +141,13 @@ class Follower:
         if not forced and self._is_idle(job, traces):
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
+        if not (forced or extra) and (renewed := await self._renew(job)) is not None:
+            log.line(f"{self._manager.label(job.vmid)} has not changed, so its restore point is up to date")
+            self._was_usable[job.id] = True
+            return renewed
+        job = replace(job, freezes=True) if forced else job
+        guest = self._manager.vm(job.vmid)
+        tpm = await renewal.tpm_digest(self._storages, guest.config) if guest is not None else None
         checked = self._checked.pop(job.id, None)
         if checked and traces and checked.times != traces.times and self._is_marked(job):
             await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
@@ -149,6 +158,7 @@ class Follower:
         except Interrupted as error:
             log.line(f"{error}, so the run begins again")
             return await self.run(job, log, forced=forced, extra=extra)
+        self._baselines[job.id] = renewal.Baseline(sent.id, tpm)
         if not sent.extra:
             await self._expire_snapshots(job, log)
         marked = False
@@ -161,6 +171,13 @@ class Follower:
             await self.until_announced(job, sent.at)
         self._was_usable[job.id] = self._is_usable(job)
         return sent
+
+    async def _renew(self, job: Job) -> Sent | None:
+        must_join = job.is_sync and not self._sessions.standing(job.vmid)
+        if must_join or job.id not in self._baselines or not self._is_usable(job):
+            return None
+        await self._sessions.spare_replica(job)
+        return await renewal.renew(self._manager, self._sender, job, self._baselines[job.id])
 
     def progress(self, job: str) -> Progress:
         """Returns how far a job's latest run is."""

@@ -19,6 +19,7 @@ from kvorum.guests.gate import BACKUP_LOCK, Kind
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.replication.copies.survey import HARMLESS_IN_SYNC
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import FILE, Job, jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -37,8 +38,6 @@ SLICE_S = 60.0
 """How long one point in time is read, so that its scratch file stays small."""
 SHORTEST_SLICE_S = 0.5
 """How long a slice goes on although a run waits, so that frequent runs don't starve it."""
-_OLD_SLICE_S = 20.0
-"""The same where each slice takes the guest out of sync."""
 SAVE_S = 300.0
 TRIES = 12
 """How often in a row a verification may give way to other operations on the guest."""
@@ -114,7 +113,7 @@ class Verifier:
         if verified.read(self._store, job).may_rest_on_log:
             return False  # the job's next run compares everything
         state = self._reader.of_job(job)  # a job that does not work is a problem already
-        return state is not None and state.usable and not (state.neglect or self._sender.has_old_target(job))
+        return state is not None and state.usable and not state.neglect
 
     async def _run_scheduled(self, job: Job, entry: verified.Entry) -> None:
         log.info("replication job %s: verifying the replica", job.id)
@@ -181,18 +180,13 @@ class Verifier:
             )
 
     async def _slice(self, verification: Verification, *, follows_run: bool) -> bool:
-        job, shortest_s = verification.job, SHORTEST_SLICE_S
+        job = verification.job
         async with self._runner.between_runs(job) as wanted:
             self._check_free(job.vmid)
-            if self._sender.has_old_target(job) and job.is_sync:  # it can't read the volumes of a session
-                if self._sessions.standing(job.vmid):
-                    await self._sessions.leave(job.vmid, "its replica is being verified")
-                await self._sender.call(job, "end")
-                shortest_s = _OLD_SLICE_S
             began = time.monotonic()
 
             def must_end() -> bool:
-                limit_s = min(SLICE_S, shortest_s) if wanted.is_set() else SLICE_S
+                limit_s = min(SLICE_S, SHORTEST_SLICE_S) if wanted.is_set() else SLICE_S
                 return time.monotonic() - began >= limit_s or bool(self._operation(job.vmid))
 
             return await verification.slice(must_end, follows_run=follows_run)
@@ -212,9 +206,7 @@ class Verifier:
         """Have the target keep its state, because either side may be the bad one. Then send what differs."""
         job, warn = verification.job, verification.log.warn
         await self._save(verification)
-        if self._sender.has_old_target(job):
-            warn(f"node '{job.target}' can't keep the replica's former state before it is upgraded")
-        elif not verified.read(self._store, job).is_kept:
+        if not verified.read(self._store, job).is_kept:
             async with self._runner.between_runs(job, gives_way=False):
                 self._check_free(job.vmid)
                 await self._sessions.spare_replica(job)
@@ -222,6 +214,10 @@ class Verifier:
                     await self._sessions.leave(job.vmid, "its replica is being mended")
                 if copy := await self._sender.call(job, "keep"):
                     warn(f"the replica's former state stays as the copy '{copy}'; check both nodes' storages")
+                elif job.is_sync:
+                    warn("the copy that an earlier verification has kept is still there, so no other is made")
+                if job.is_sync:
+                    verification.log.line(HARMLESS_IN_SYNC)
                 await verified.update(self._store, job, is_kept=True)
         # If the guest's disk has changed without a trace, its backups and other replicas lack that too.
         await self._manager.starter.tracker.edit(

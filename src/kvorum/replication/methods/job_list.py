@@ -26,7 +26,7 @@ from kvorum.replication.jobs.config import FILE, GUARDS
 from kvorum.store import Store
 
 Row = dict[str, object]
-_FLAGS = ("disable",)
+_FLAGS = ("disable", "freeze")
 
 
 JobId = Annotated[
@@ -94,6 +94,15 @@ Verify = Annotated[
         )
     ),
 ]
+Freeze = Annotated[
+    Boolean | None,
+    Field(
+        description=(
+            "Have a VM's guest agent freeze the file systems for each scheduled run. A new job gets 0, and a "
+            "job without this setting freezes them."
+        )
+    ),
+]
 Comment = Annotated[
     str | None, Field(max_length=4096, description="A note about the job, for administrators.")
 ]
@@ -115,6 +124,7 @@ class CreateParameters(ReplicationId):
     boot_test: BootTest = None
     trim: Trim = None
     verify: Verify = None
+    freeze: Freeze = None
     disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")

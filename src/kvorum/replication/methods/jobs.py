@@ -11,7 +11,7 @@ from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.features import DISK_STATES
+from kvorum.core.features import QUIET_RUNS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
@@ -46,6 +46,7 @@ from kvorum.replication.methods.job_list import (
     BootTest,
     Comment,
     CreateParameters,
+    Freeze,
     Mode,
     Points,
     Rate,
@@ -61,7 +62,7 @@ from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
 from kvorum.storage.model import SnapshotBy
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import check_peers, need_feature
+from kvorum.store.node_versions import check_peers, need_feature, node_versions
 
 _REMOVABLE = {
     "schedule",
@@ -70,6 +71,7 @@ _REMOVABLE = {
     "mode",
     "trim",
     "verify",
+    "freeze",
     "boot-test",
     "disable",
     "comment",
@@ -86,6 +88,7 @@ class UpdateParameters(ReplicationId):
     boot_test: BootTest = None
     trim: Trim = None
     verify: Verify = None
+    freeze: Freeze = None
     disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
@@ -135,8 +138,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
     _check_type(store, vmid, p)
-    if p.verify:
-        await need_feature(store, DISK_STATES)
+    if p.freeze is not None:
+        await need_feature(store, QUIET_RUNS)
     if source == p.target:
         raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
@@ -144,6 +147,8 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     ctx.warnings.extend(await forecast(store, ctx.service(Storages), vmid, source, p.target, sizes))
     ctx.warnings.extend(_restart_warnings(ctx, vmid, source, sizes))
     settings = {"target": p.target, "source": source, **_settings(p)}
+    if Registry(store).type_of(vmid) is GuestType.VM and node_versions(store).all_have(QUIET_RUNS):
+        settings.setdefault("freeze", "0")
     if p.mode == SYNC:
         await _check_sync(ctx, p.id, source, p.target)
 
@@ -167,6 +172,8 @@ def _check_type(store: Store, vmid: int, p: CreateParameters | UpdateParameters)
         raise ParameterError({"mode": f"the job can't be synchronous, because {NO_SYNC}; {advice}"})
     if p.boot_test:
         raise ParameterError({"boot-test": NO_BOOT_TEST})
+    if p.freeze is False:
+        raise ParameterError({"freeze": "each run must freeze a container's volumes; leave this option out"})
 
 
 def _restart_warnings(ctx: Context, vmid: int, node: str, volumes: Iterable[VolumeId]) -> list[str]:
@@ -220,8 +227,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     _check_right(ctx, vmid)
     job_row(ctx, p.id)
     _check_type(ctx.store, vmid, p)
-    if p.verify:
-        await need_feature(ctx.store, DISK_STATES)
+    if p.freeze is not None:
+        await need_feature(ctx.store, QUIET_RUNS)
     if p.remove_job == "full":
         await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -353,6 +360,8 @@ def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
         settings["rate"] = f"{p.rate:g}"
     if p.points is not None:
         settings["points"] = str(p.points)
+    if p.freeze is not None:
+        settings["freeze"] = str(int(p.freeze))
     return settings | ({"disable": "1"} if p.disable else {})
 
 

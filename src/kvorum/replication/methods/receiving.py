@@ -48,10 +48,13 @@ class DraftParameters(ReplicaPath):
     draft: str = Field(description="The blocks that the run has yet to compare or send, as JSON.")
 
 
-class CompleteParameters(ReplicaPath):
-    point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The id that the new restore point gets.")
+class StateParameters(ReplicaPath):
+    point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The restore point's id.")
     at: float = Field(description="The restore point's time, in Unix seconds by the source node's clock.")
     config: str = Field(description="The guest's configuration at the time of the restore point, as text.")
+
+
+class CompleteParameters(StateParameters):
     sent: int = Field(0, ge=0, description="How many bytes the source node sent in this run.")
     beside: str = Field(
         "", max_length=16, description="The id of a restore point that must not expire in this run."
@@ -242,6 +245,12 @@ async def give_up(ctx: Context, p: ReplicaPath) -> None:
 async def complete(ctx: Context, p: CompleteParameters) -> None:
     """Create a restore point from the data that the job's source has sent."""
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside, p.extra)
+
+
+@method("POST", f"{_PATH}/renew", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def renew(ctx: Context, p: StateParameters) -> bool:
+    """Give the newest restore point a later time, if it is intact and has this configuration."""
+    return await ctx.service(Receiver).renew(p.id, p.point, p.at, p.config)
 
 
 @method("POST", f"{_PATH}/keep", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import zlib
 from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 from functools import partial
@@ -43,7 +42,7 @@ from kvorum.replication.sync.protocol import Entry
 from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.replication.sync.session import Base, Session
 from kvorum.replication.sync.trims import Trims
-from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.transfer.renewal import tpm_digest
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import InSync, MustLeave, Sender, Sent, bitmap_prefix, replicated
@@ -83,8 +82,8 @@ class _Followed:
     """The error of the last run."""
     point: str = ""
     """The id of the last run's restore point."""
-    tpm: int = 0
-    """The checksum of the TPM's state before the last run."""
+    tpm: bytes | None = None
+    """The digest of the TPM's state before the last run."""
     has_new_state: bool = False
     needs_point: bool = False
     """Whether the guest has joined without a run, which begins the watch over its EFI disk and TPM."""
@@ -241,7 +240,8 @@ class Sessions(Participant):
         try:
             await session.inspect()
             await self._trims.run_if_due(job, log)
-            followed.tpm, sent = await self._tpm_checksum(session.guest), None
+            followed.tpm = await tpm_digest(self._storages, session.guest.config) if session.guest else None
+            sent = None
             reason = self._operation(job.vmid) or self._why_not(job) or "its replica needs a run"
             if (in_sync := self._in_sync(job, followed, log)) is not None:
                 try:
@@ -548,7 +548,7 @@ class Sessions(Participant):
         if guest is None or job is None or followed.is_running or now < followed.checked_at + STATE_DISKS_S:
             return
         followed.checked_at, point = now, followed.point
-        is_changed = await self._tpm_checksum(guest) != followed.tpm
+        is_changed = await tpm_digest(self._storages, guest.config) != followed.tpm
         if EFI in replicated(guest.config, self._storages):
             bitmap = f"{bitmap_prefix(job.id)}.{point}"
             with contextlib.suppress(KvorumError, TimeoutError):
@@ -556,18 +556,6 @@ class Sessions(Participant):
                     is_changed |= bool(await self._points.dirty_bytes(guest.vmid, bitmap, [EFI]))
         is_current = point == followed.point != "" and not (followed.is_running or followed.error)
         followed.has_new_state = is_changed and is_current
-
-    async def _tpm_checksum(self, guest: RunningGuest | None) -> int:
-        disk = replicated(guest.config, self._storages).get(TPM) if guest is not None else None
-        if disk is None or disk.volume is None:
-            return 0
-        with contextlib.suppress(OSError, TimeoutError):  # a run reports what is wrong with the volume
-            async with (
-                asyncio.timeout(TICK_S),
-                self._storages.volumes.open(disk.volume, "a run", None) as use,
-            ):
-                return zlib.crc32(await asyncio.to_thread(use.path.read_bytes))
-        return 0
 
     # Reports
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import legacy, primary
+from kvorum.replication.copies import primary
 from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import Job
 from kvorum.replication.sync.obstacles import session_keys
@@ -23,10 +23,7 @@ async def base_of(manager: GuestManager, sender: Sender, job: Job, session: str)
     """
     store, config = manager.store, manager.registry.config(job.vmid)
     disks = replicated(config, manager.storages)
-    if (
-        not (legacy.is_over(store) and session_keys(config, disks))
-        or verified.read(store, job).may_rest_on_log
-    ):
+    if not session_keys(config, disks) or verified.read(store, job).may_rest_on_log:
         return None
     point, record = str(await sender.call(job, "base")), await manager.starter.tracker.record(job.vmid)
     for key in session_keys(config, disks):

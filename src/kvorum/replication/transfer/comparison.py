@@ -127,26 +127,12 @@ class RemoteSide:
         return base64.b64decode(str(await self._call("block-digests", query=_encode(query)) or ""))
 
 
-class OldSide(RemoteSide):
-    """A replica's volume on a node with Kvorum 0.4, which knows only the SHA-256 digests of a range."""
-
-    async def data(self, query: Query) -> BlockSet:
-        return BlockSet.from_bitmap(query.blocks)
-
-    async def digests(self, query: Query) -> bytes:
-        answers = [
-            await self._call("digests", key=query.key, offset=each.offset, length=each.length)
-            for each in query.extents(query.end)
-        ]
-        return b"".join(base64.b64decode(str(each)) for each in answers)
-
-
 class Comparison:
     """Compares the suspect blocks in the first ``size`` bytes of two disks. Raises ``KvorumError``."""
 
     def __init__(self, key: str, size: int, suspects: BlockSet, local: Side, remote: Side) -> None:
         self._key, self._size, self._sides = key, size, (local, remote)
-        self._secret = b"" if isinstance(remote, OldSide) else secrets.token_bytes(32)
+        self._secret = secrets.token_bytes(32)
         self._waiting = dict(_windows(suspects & all_blocks(size)))
         """The blocks that are not compared yet, by the offset of their window."""
         self._data: dict[int, list[BlockSet]] = {}

@@ -265,6 +265,21 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     )
 
 
+def renewed(replica: Replica, id: str, at: float, config: str, keep: int) -> Replica | None:
+    """Returns the record in which the newest restore point ``id`` has the time ``at``.
+
+    Returns ``None`` if that point has another configuration, or if a new point would let others expire.
+    """
+    point = replica.newest
+    if point is None or (point.id, point.config) != (id, config) or replica.lent or replica.owed:
+        return None
+    if point.extra or len(replica.points) > keep:
+        return None
+    return msgspec.structs.replace(
+        replica, points=(*replica.points[:-1], msgspec.structs.replace(point, at=at))
+    )
+
+
 def sealed(replica: Replica, at: float) -> Replica:
     """Returns the record in which a session's content is a restore point. It displaces no other."""
     base = replica.points[-1]

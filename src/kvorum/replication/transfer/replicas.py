@@ -474,6 +474,13 @@ class Replicas:
         self._expired[job] = tuple(old for old in replica.points if old not in after.points)
         return after
 
+    async def renew(self, replica: Replica, disks: Mapping[str, Disk], snapshots: Snapshots) -> bool:
+        """Write a record from ``renewed``, unless a run would have work to do. Raises ``KvorumError``."""
+        is_known = all(volume in self._known for volume, _ in replica.volumes.values())
+        if is_ready := is_known and await self.is_ready(replica, disks, snapshots):
+            await self._write(replica)
+        return is_ready
+
     async def clean_up(self, job: str, open_volumes: OpenVolumes | None = None) -> None:
         """Remove the snapshots and volumes that became obsolete when the last restore point was made.
 

@@ -126,7 +126,7 @@ class Rollback:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
             if maybe_modified:
-                saved = await self._sender.newest(job)
+                saved = str(await self._sender.call(job, "newest") or "")
             else:
                 log.line("saving the current disks as a restore point")
                 saved = await self._save(job, id, log)

@@ -44,6 +44,7 @@ class Room:
 
     async def check(self, disks: Mapping[str, PointDisk], extents: Mapping[str, Sequence[Extent]]) -> None:
         """Raise ``NoSpace`` if these ranges of the disks don't fit."""
+        extents = {key: [each for each in ranges if each.data] for key, ranges in extents.items()}
 
         def reason(measure: Callable[[str], int]) -> str:
             needed = Counter[str]()
@@ -51,7 +52,7 @@ class Room:
                 needed[self._storages[key]] += measure(key)
             return self._shortage(+needed)
 
-        # Zeroes need no space, but a trim or a preallocated image has many. Finding them takes reads.
+        # Zeroes need no space, but a preallocated image has many. Finding them takes reads.
         if reason(lambda key: sum(extent.length for extent in extents[key])) and (
             text := await asyncio.to_thread(reason, lambda key: _data_bytes(disks[key], extents[key]))
         ):

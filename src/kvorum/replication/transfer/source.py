@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import secrets
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.blocks.block_set import BlockSet
+from kvorum.blocks.copier import own_thread
 from kvorum.core import reconciler
-from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -37,7 +36,7 @@ from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.tracking.record import REPLICATION
 from kvorum.qemu.transport.remote import Connections
 from kvorum.qemu.transport.serving import Endpoint
-from kvorum.replication.copies import legacy, primary
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.descent import pass_on_doubt
 from kvorum.replication.copies.failover import LOCK
 from kvorum.replication.copies.numbering import Numbering
@@ -47,7 +46,6 @@ from kvorum.replication.transfer import carried
 from kvorum.replication.transfer.comparison import (
     Comparison,
     LocalSide,
-    OldSide,
     RemoteSide,
     all_blocks,
     allocation,
@@ -56,7 +54,8 @@ from kvorum.replication.transfer.comparison import (
 )
 from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.messages import Disk, Snapshots
-from kvorum.replication.transfer.places import Places
+from kvorum.replication.transfer.places import LARGE_BYTES, Places
+from kvorum.replication.transfer.priority import Priority
 from kvorum.replication.transfer.progress import Progress, Remainder
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replica import Draft, Replica, Send, send_mode
@@ -66,9 +65,10 @@ from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import Ready, Request
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
-from kvorum.store.node_versions import check_peers, node_versions
+from kvorum.store.node_versions import check_peers
 
-SAMPLE_EVERY_BYTES = 16 << 20
+TRIM_BYTES = 16 << 20
+"""From this size on, a run's long ranges are searched for holes, which may cost a look at a thin pool."""
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
 """A reused connection counts as stale if a transfer fails within this many seconds of starting.
@@ -129,6 +129,7 @@ class Sender:
         self._run_ended = reconciler.Signal()
         self._suspected: dict[str, Mapping[str, BlockSet]] = {}
         self.places = Places()
+        self._priority = Priority(manager)
         self.progress = defaultdict[str, Progress](Progress)
         """The progress of each job's latest run."""
 
@@ -206,7 +207,7 @@ class Sender:
             stack.callback(self._admitted.remove, job.vmid)
             last_epoch, base = self._last_points.pop((job.id, job.target), (None, ""))
             if last_epoch != epoch:  # the guest may have been on another node since
-                base = await self._base(job) or await self._origin(job)
+                base = str(await self.call(job, "base") or await self._origin(job))
             timeline = await self._numbering.begin(job.vmid)
             if not keep_point:  # a rollback gives its own advice
                 stack.enter_context(_advising_recovery(job, self._manager.type_of(job.vmid)))
@@ -214,6 +215,7 @@ class Sender:
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
                 history=job.points + 2, sends_nothing=in_sync is not None and in_sync.capture is None,
+                freezes=job.freezes,
             ) as point:  # fmt: skip
                 self._check_same_disks(point.config, disks)
                 await self._check_descent(job.vmid)
@@ -286,7 +288,7 @@ class Sender:
     ) -> int:
         """Send only the EFI disk and the TPM. The replica has all that the other disks had at ``point``."""
         is_tracked = all(disk.incremental or key in STATE_DISKS for key, disk in point.disks.items())
-        if in_sync.capture is None and not is_tracked and legacy.is_over(self._manager.store):
+        if in_sync.capture is None and not is_tracked:
             raise MustLeave("it has crashed, or another tool may have written to its disks")
         if job.id in self._suspected or (ready := await begin(sizes)).must_leave:
             raise MustLeave("the replica's disks or snapshots need an update")
@@ -329,10 +331,8 @@ class Sender:
         progress.is_bulk = any(
             _mode(ready, point.disks[key], base) is not Send.CHANGES for key in sizes.keys() - {*STATE_DISKS}
         )
-        loops = [progress.logger(log)]
-        loops += [] if self.has_old_target(job) else [progress.saver(point.id, save)]
         try:
-            async with reconciler.running(*loops):
+            async with reconciler.running(progress.logger(log), progress.saver(point.id, save)):
                 return await room.guard(send())
         finally:
             progress.can_make_way = False
@@ -353,7 +353,7 @@ class Sender:
             if key not in ready.fresh:
                 remainders[key] = await self._remainder(job, point, ready, base, key, size)
                 continue
-            allocated = await self._allocation(point, key)
+            allocated = await self._allocation(point.disks[key], _volume(point, key))
             extents[key] = (
                 await _all_data(point.disks[key]) if allocated is None else extents_of(allocated, size)
             )
@@ -366,8 +366,9 @@ class Sender:
         for key, size in sizes.items():
             disk = point.disks[key]
             if key not in ready.fresh:
-                extents[key] = extents_of(remainders[key].to_send, size)
-            sending = sum(extent.length for extent in extents[key])
+                changes = extents_of(remainders[key].to_send, size)
+                extents[key] = await self._with_holes(job, disk, size, _volume(point, key), changes)
+            sending = sum(extent.length for extent in extents[key] if extent.data)
             mode = _mode(ready, disk, base)
             log.line(detail(f"{key}: sending {sending / MIB:.1f} of {size / MIB:.1f} MiB ({mode.value})"))
         return extents
@@ -386,27 +387,10 @@ class Sender:
                 self.progress[job.id].can_resume = False  # perhaps nothing records this disk's writes
         else:
             changes = await asyncio.to_thread(_data_extents, disk, recorded=True)
-            changed = await asyncio.to_thread(blocks_of, changes)
-            doubtful = await self._trims(disk, _volume(point, key), changes)
             suspects, unsent = drafted or (suspects, unsent)
-            unsent = (unsent | changed) - doubtful
-            suspects = (suspects | doubtful | self._suspected.get(job.id, {}).get(key, BlockSet())) - unsent
+            unsent |= await asyncio.to_thread(blocks_of, changes)
+            suspects = (suspects | self._suspected.get(job.id, {}).get(key, BlockSet())) - unsent
         return Remainder(unsent, await self.comparison(job, point, key, size, suspects) if suspects else None)
-
-    def has_old_target(self, job: Job) -> bool:
-        """Returns whether a job's target has Kvorum 0.4."""
-        return not node_versions(self._manager.store).has(job.target, DISK_STATES)
-
-    async def newest(self, job: Job) -> str:
-        """Returns the id of the target's newest restore point, or "" if there is none."""
-        return str(await self.call(job, "newest") or "")
-
-    async def _base(self, job: Job) -> str:
-        """Returns the id of the point whose dirty bitmap the run needs, or ""."""
-        record = primary.stored(self._manager.store, job.vmid)
-        if self.has_old_target(job) and (record is None or record.find(job.target, job.id).sync is None):
-            return await self.newest(job)
-        return str(await self.call(job, "base") or "")
 
     def _snapshots(self, point: PointInTime) -> Snapshots:
         shared = read_shared_storages(self._manager.store)
@@ -473,19 +457,23 @@ class Sender:
             for each in changes
             if each.offset < size
         ]
-        if not (trims := await self._trims(disk, volume, within)):
-            return within
-        differing = await self.differences(job, disk, size, trims)
-        return extents_of((blocks_of(within) - trims) | blocks_of(differing), size)
+        return await self._with_holes(job, replace(disk, is_snapshot=True), size, volume, within)
 
-    async def _trims(self, disk: PointDisk, volume: VolumeId, changes: Sequence[Extent]) -> BlockSet:
-        """Returns the large changes that seem to be trims, and must be compared rather than sent.
-
-        A guest's trim marks all its free space as changed. Writing these zeroes would fill a thin pool.
-        """
-        if not self._storages.of(volume).capabilities.zeroes_take_space:
-            return BlockSet()
-        return blocks_of(itertools.compress(changes, await asyncio.to_thread(_find_trims, disk, changes)))
+    async def _with_holes(
+        self, job: Job, disk: PointDisk, size: int, volume: VolumeId, changes: list[Extent]
+    ) -> list[Extent]:
+        """Returns the changes as data and holes. A guest's trim marks all its free space as changed."""
+        long = blocks_of(each for each in changes if each.length >= MIB)
+        if long.size_bytes < TRIM_BYTES:
+            return changes
+        wanted, allocated = blocks_of(changes), await self._allocation(disk, volume)
+        holes = long - (await own_thread(partial(_data_in, disk, long)) if allocated is None else allocated)
+        if self._storages.of(volume).capabilities.zeroes_take_space:  # so only zero what has data there
+            trims = long if allocated is None else holes
+            await self._compare(job, [comparison := self._comparison(job, disk, size, trims, allocated)])
+            wanted = (wanted - trims) | comparison.found
+        zeroes = [each._replace(data=False) for each in extents_of(wanted & holes, size)]
+        return sorted([*extents_of(wanted - holes, size), *zeroes])
 
     async def differences(
         self, job: Job, disk: PointDisk, size: int, suspects: BlockSet | None = None
@@ -504,20 +492,21 @@ class Sender:
         self, job: Job, point: PointInTime, key: str, size: int, suspects: BlockSet
     ) -> Comparison:
         """Returns a comparison of one of a point's disks with its replica, which has not begun."""
-        return self._comparison(job, point.disks[key], size, suspects, await self._allocation(point, key))
+        allocated = await self._allocation(point.disks[key], _volume(point, key))
+        return self._comparison(job, point.disks[key], size, suspects, allocated)
 
     def _comparison(
         self, job: Job, disk: PointDisk, size: int, suspects: BlockSet, allocated: BlockSet | None
     ) -> Comparison:
-        remote = (OldSide if self.has_old_target(job) else RemoteSide)(partial(self.call, job))
+        remote = RemoteSide(partial(self.call, job))
         local = LocalSide(partial(disk.open, recorded=False), allocated)
         return Comparison(disk.key, size, suspects, local, remote)
 
-    async def _allocation(self, point: PointInTime, key: str) -> BlockSet | None:
+    async def _allocation(self, disk: PointDisk, volume: VolumeId) -> BlockSet | None:
         """Returns the allocated blocks of a point's disk. QEMU drops the guest's trims during a point."""
-        if key in STATE_DISKS or point.disks[key].is_snapshot:
+        if disk.key in STATE_DISKS or disk.is_snapshot:
             return None  # the point may have a copy or a snapshot of the volume
-        return await allocation(self._storages, _volume(point, key))
+        return await allocation(self._storages, volume)
 
     async def _compare(self, job: Job, comparisons: Sequence[Comparison]) -> None:
         for each in comparisons:
@@ -525,9 +514,13 @@ class Sender:
         progress = self.progress[job.id]
         progress.to_compare = sum(each.rest.size_bytes for each in comparisons)
         progress.compared, progress.since = 0, time.monotonic()
-        for each in comparisons:
-            while not each.is_done:
-                progress.compared += await each.step()
+        with self._priority.comparing(job) as rest:
+            for each in comparisons:
+                while not each.is_done:
+                    began = time.monotonic()
+                    progress.compared += await each.step()
+                    if progress.to_compare > LARGE_BYTES:
+                        await rest(time.monotonic() - began)
 
     async def _send(
         self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], fresh: Sequence[str]
@@ -537,7 +530,7 @@ class Sender:
             return 0
         endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
         progress, limiter = self.progress[job.id], RateLimiter(job.rate_bytes_s)
-        progress.to_send = sum(extent.length for ranges in extents.values() for extent in ranges)
+        progress.to_send = sum(each.length for ranges in extents.values() for each in ranges if each.data)
         progress.since, follow = time.monotonic(), progress.copies.__setitem__
 
         async def send() -> int:
@@ -639,15 +632,9 @@ def _data_extents(disk: PointDisk, *, recorded: bool) -> list[Extent]:
         return [extent for extent in source.extents() if extent.data]
 
 
-def _find_trims(disk: PointDisk, changes: Sequence[Extent]) -> list[bool]:
-    """Returns for each change whether one of its samples has only zeroes. Small changes have no samples."""
-    with disk.open() as source:
-        return [
-            any(
-                source.read(offset, BLOCK_BYTES) == bytes(BLOCK_BYTES)
-                for offset in range(
-                    change.offset + MIB, change.offset + change.length - MIB, SAMPLE_EVERY_BYTES
-                )
-            )
-            for change in changes
-        ]
+def _data_in(disk: PointDisk, blocks: BlockSet) -> BlockSet:
+    with disk.open(recorded=False) as source:
+        parts = (
+            part for at, length in blocks.ranges(source.size) for part in source.extents(at, at + length)
+        )
+        return blocks_of(part for part in parts if part.data)

@@ -41,7 +41,7 @@ from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse
 from kvorum.replication.transfer.disk_names import DiskNames
 from kvorum.replication.transfer.messages import NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.reading import Reading
-from kvorum.replication.transfer.replica import PREFIX, Draft, Point, Replica, detoured
+from kvorum.replication.transfer.replica import PREFIX, Draft, Point, Replica, detoured, renewed
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Source, Storages, identities
@@ -402,7 +402,8 @@ class Receiver:
     async def base(self, job: str) -> str:
         """Returns the ``Replica.base`` of a job's replica, or "". Raises ``KvorumError``."""
         await self.until_free(int(job.partition("-")[0]))
-        return replica.base if (replica := await self.own_replica(job)) is not None else ""
+        async with self.locks[job]:  # a run that its source has given up may still be completing its point
+            return replica.base if (replica := await self.own_replica(job)) is not None else ""
 
     async def draft(self, job: str, draft: str) -> None:
         """Record the present run's ``Draft``, which is given as JSON. Raises ``KvorumError``."""
@@ -575,6 +576,22 @@ class Receiver:
         self._completed_at[job] = time.monotonic()
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
+
+    async def renew(self, job: str, point: str, at: float, config: str) -> bool:
+        """Give the last run's restore point a later time. Returns ``False`` if the replica needs a run."""
+        async with self.locks[job]:
+            try:
+                request, keep = self._running(job), jobs(self._store)[job].points
+            except KvorumError:
+                return False
+            if await self.replicas.check(job):
+                await self.stop_serving(job)
+                return False
+            replica, disks = await self.replica(job), {disk.key: disk for disk in request.disks}
+            after = renewed(replica, point, at, config, keep)
+            if after is None or request.run != point or primary.is_unique(self._store, replica):
+                return False
+            return await self.replicas.renew(after, disks, request.snapshots)
 
     async def is_large(self, replica: Replica) -> bool:
         """Returns whether no guest should wait for the snapshots of a replica."""
