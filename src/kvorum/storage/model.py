@@ -118,8 +118,8 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The most that copies must leave free. It is 0 if a full storage pauses no guest."""
 
     @classmethod
-    def of(cls, directory: Path) -> StorageStatus:
-        """Returns the free and used space of a directory's file system.
+    def of(cls, directory: Path | int) -> StorageStatus:
+        """Returns the free and used space of the file system of a directory or a file descriptor.
 
         This call blocks. Raises ``OSError``.
         """

@@ -100,6 +100,11 @@ def refusals(
     return sentences
 
 
+def safe_pause_s(spare_bytes: Iterable[int]) -> float:
+    """Returns a pause between two looks in which a copy can't use up any of these amounts."""
+    return max(MIN_WATCH_S, min([WATCH_S, *(each / _FASTEST_BYTES_S for each in spare_bytes)]))
+
+
 async def guarded(
     work: Coroutine[Any, Any, T],
     look: Callable[[], Awaitable[Statuses]],
@@ -125,8 +130,7 @@ async def guarded(
                 if reason and now.avail < last.get(name, now).avail and not short.done():
                     short.set_result(reason)
                 last[name] = now
-        safe_s = [each.avail / _FASTEST_BYTES_S for each in last.values() if each.total]
-        pause_s = max(MIN_WATCH_S, min([WATCH_S, *safe_s]))
+        pause_s = safe_pause_s(each.avail for each in last.values() if each.total)
         return None if short.done() else 0.0
 
     async with running(Reconciler("free space", watch)):

@@ -204,10 +204,12 @@ async def points() -> None:
                 await started(volumes, "dir: s1\n\tpath /var/lib/vz", format),
                 Path("/tmp/scratch"),
             )
-            host, files = await attachment_of(volumes).host(), list[IO[bytes]]()
+            host, files = await attachment_of(volumes).host(), dict[IO[bytes], Path]()
             assert host is not None
             (ROOT / "note").write_bytes(DATA)
-            switch = await running.prepare_served(host, running.BACKUP, ["rootfs"], scratch, files, "t.1")
+            switch = await running.prepare_served(
+                host, running.BACKUP, ["rootfs"], {"rootfs": scratch}, files, "t.1"
+            )
             async with freezing.frozen(attachment_of(volumes), DaemonLog(), attachment_of(volumes).entries):
                 await switch()
             await running.export(host, running.BACKUP, {"rootfs": "point"}, {})

@@ -116,7 +116,7 @@ async def test_a_backup_names_the_cause_when_qemu_gives_up_the_point_in_time(
     await saved.node.manager.start(100)
     with pytest.raises(BackupError):
         await saved.back_up()
-    assert "scratch' can't be written (Operation not permitted)" in saved.log.text
+    assert "images' can't be written (Operation not permitted)" in saved.log.text
     saved.assert_free()
 
 
@@ -445,3 +445,12 @@ async def test_a_job_starts_a_task_for_this_nodes_guests(saved: Saved) -> None:
     for more in ({"all": "1"}, {"vmid": "100,102"}, {"exclude": "100"}, {"vmid": "102"}):
         await start_job(services, saved.node.store, Section("vzdump", "a", {**options, **more}))
     assert started == [("vzdump", "100", "root@pam")] * 2
+
+
+@pytest.mark.parametrize(
+    ("fleecing", "is_asked"), [("1,storage=gone", True), ("enabled=0,storage=gone", False), ("maybe", False)]
+)
+async def test_no_backup_fails_for_its_fleecing_storage(saved: Saved, fleecing: str, is_asked: bool) -> None:
+    await saved.node.manager.start(100)
+    await saved.back_up(fleecing=fleecing)
+    assert ("fleecing skips storage 'gone'" in saved.log.text) == is_asked

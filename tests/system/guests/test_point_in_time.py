@@ -24,8 +24,9 @@ from skips import needs_qemu
 
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, gate
-from kvorum.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, points, running
+from kvorum.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, running
 from kvorum.qemu import block_nodes
+from kvorum.storage.model import StorageStatus
 from kvorum.vm.machine import firmware
 
 MIB = 1 << 20
@@ -228,7 +229,7 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
         return os.fdopen(descriptor, "rb", buffering=0)
 
     monkeypatch.setattr(running, "_scratch_file", scratch_file)
-    with pytest.raises(GuestError, match=r"scratch' can't be written \(Operation not permitted\); free some"):
+    with pytest.raises(GuestError, match=r"images' can't be written \(Operation not permitted\); free some"):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             await point_guest.write(2)
             await point_guest.read(point.disks["scsi0"])
@@ -311,17 +312,45 @@ async def test_a_disk_that_fails_is_named_as_the_cause(point_guest: PointGuest, 
     assert "space" not in str(raised.value)
 
 
-async def test_a_scratch_that_would_fill_its_file_system_is_given_up(
+def leave_free(monkeypatch: pytest.MonkeyPatch, gib: int) -> None:
+    """Let each file system seem to have 100 GiB, and so a reserve of 4 GiB."""
+    status = StorageStatus(total=100 << 30, used=(100 - gib) << 30, avail=gib << 30)
+    monkeypatch.setattr(StorageStatus, "of", lambda place: status)
+
+
+async def test_a_scratch_file_that_takes_the_guests_reserve_is_given_up(
     point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await point_guest.node.manager.start(100)
     hurry(100)
-    monkeypatch.setattr(points, "MIN_FREE_FRACTION", 2.0)
-    monkeypatch.setattr(points, "MIN_FREE_BYTES", 1 << 62)
-    with pytest.raises(GuestError, match=r"free some space"):
+    with pytest.raises(GuestError, match=r"images', and only 3072 MiB are left; free some space"):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            await point_guest.request("write 0 1M", KEYS[-1])
+            leave_free(monkeypatch, 3)
             await point.ended.wait()
     await point_guest.assert_nothing_left()
+
+
+async def test_scratch_files_have_no_name_and_lie_where_asked_or_beside_the_disk_or_on_the_system_disk(
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, store = point_guest.node, point_guest.world.shared
+    section = f"\ndir: fast\n\tpath {point_guest.world.root}/fast\n\tcontent images\n"
+    await store.write("storage.cfg", store.read("storage.cfg").text + section)
+    await node.manager.start(100)
+
+    async def folders(asked: str) -> set[Path]:
+        async with point_guest.points.take(100, "backup", point_guest.log, scratch_storage=asked):
+            files = point_guest.points._active[100, running.REPLICATION].scratch_descriptors()
+            assert [os.fstat(file).st_nlink for file in files] == [0, 0]
+            return {Path(f"/proc/self/fd/{file}").readlink().parent for file in files}
+
+    leave_free(monkeypatch, 50)
+    assert await folders("fast") == {node.storages.get("fast").root}
+    for asked in ("", "shared", "unknown"):
+        assert await folders(asked) == {node.storages.get("local").images}
+    leave_free(monkeypatch, 5)
+    assert await folders("fast") == {node.paths.state / "scratch"}
 
 
 async def test_a_reader_that_stops_reading_holds_up_nobody(point_guest: PointGuest) -> None:

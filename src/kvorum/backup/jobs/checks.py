@@ -54,7 +54,7 @@ def _job_type() -> EntryType:
     keys["mailto"] = replace(keys["mailto"], vital=False)  # a run leaves out an invalid address
     keys["exclude-path"] = Key(repeated=True)
     keys["schedule"] = SCHEDULE
-    keys |= {name: Key(partial(settings.check, name)) for name in settings.UNUSED}
+    keys |= {name: Key(partial(settings.check, name)) for name in settings.TUNING}
     return EntryType(keys, _whole, keys_of(JobId)["id"].parse)
 
 

@@ -18,19 +18,19 @@ def _count(text: str) -> None:
         raise ValueError(f"'{text}' is not a whole number above 0")
 
 
-UNUSED: Mapping[str, Mapping[str, Callable[[str], object]]] = {
+TUNING: Mapping[str, Mapping[str, Callable[[str], object]]] = {
     "fleecing": {"enabled": property_string.boolean, "storage": ids.storage_name},
     "performance": {"max-workers": _count, "pbs-entries-max": _count},
 }
-"""The settings that a run ignores, with their properties. A job runs even if such a value is invalid."""
+"""The settings that only tune a run, with their properties. A job runs even if such a value is invalid."""
 
 
 def check(name: str, text: str) -> None:
-    """Raise ``ValueError`` if the value of a setting in ``UNUSED`` is invalid."""
+    """Raise ``ValueError`` if the value of a setting in ``TUNING`` is invalid."""
     for key, value in property_string.parse(text, _DEFAULT_KEYS[name]).items():
-        if key not in UNUSED[name]:
-            raise ValueError(f"'{key}' is not one of its properties; known: {', '.join(UNUSED[name])}")
-        UNUSED[name][key](value)
+        if key not in TUNING[name]:
+            raise ValueError(f"'{key}' is not one of its properties; known: {', '.join(TUNING[name])}")
+        TUNING[name][key](value)
 
 
 def structured(job: Section) -> dict[str, object]:

@@ -6,6 +6,7 @@ import asyncio
 import os
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import cast
 
@@ -117,6 +118,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     if is_paused := restore_marker.is_paused(ctx.store):
         merged["remove"] = False
     options = BackupOptions.of(merged, os.cpu_count() or 1)
+    options = _with_allowed_scratch(ctx, options, requested)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in requested:
@@ -297,6 +299,20 @@ def _check_options(ctx: Context, requested: Mapping[str, object]) -> None:
         raise PermissionDenied(f"only root can use '{forbidden[0]}'")
     if any(name in requested for name in _ADMIN_ONLY):
         ctx.require("/", "Sys.Modify")
+
+
+def _with_allowed_scratch(
+    ctx: Context, options: BackupOptions, requested: Mapping[str, object]
+) -> BackupOptions:
+    """Leaves out a fleecing storage that the caller may not use. Released versions accept such a call."""
+    path = f"/storage/{options.scratch_storage}"
+    if (
+        options.scratch_storage
+        and "fleecing" in requested
+        and not ctx.allowed(path, "Datastore.AllocateSpace")
+    ):
+        return replace(options, scratch_storage="")
+    return options
 
 
 async def _stop(ctx: Context) -> str:

@@ -131,6 +131,7 @@ class GuestBackups:
                 wanted=_is_included if config.type is GuestType.VM else _is_included_mount,
                 tracker=target.tracker,
                 base=target.base,
+                scratch_storage=options.scratch_storage,
             ) as point:
                 log.line(detail(f"started backup task '{uuid.uuid4()}'"))
                 if restarts:

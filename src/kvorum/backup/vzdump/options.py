@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, cast, get_args
 
+from kvorum.core import property_string
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.storage import prune
 
@@ -61,6 +62,7 @@ class BackupOptions:
     standard_excludes: bool = True
     second: Second | None = None
     job_id: str = ""
+    scratch_storage: str = ""
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
@@ -95,6 +97,7 @@ class BackupOptions:
             standard_excludes=bool(merged.get("stdexcludes", True)),
             second=Second.of(merged, storage),
             job_id=str(merged.get("job-id") or ""),
+            scratch_storage=_scratch_storage(str(merged.get("fleecing") or "")),
         )
 
 
@@ -126,6 +129,14 @@ def _check_defaults(merged: Mapping[str, object]) -> None:
         raise KvorumError(f"/etc/vzdump.conf: mode: '{mode}' is unknown; use {', '.join(get_args(Mode))}")
     if (ionice := cast(int, merged["ionice"])) > 8:
         raise KvorumError(f"/etc/vzdump.conf: ionice: '{ionice}' is too high; use 0 to 8")
+
+
+def _scratch_storage(fleecing: str) -> str:
+    try:
+        values = property_string.parse(fleecing, "enabled")
+        return values.get("storage", "") if property_string.boolean(values.get("enabled", "1")) else ""
+    except ValueError:  # no backup fails for this option
+        return ""
 
 
 def _rules(text: str) -> Mapping[str, int]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Mapping
 from pathlib import Path
 
 from kvorum.blocks.nbd import NbdError
@@ -27,23 +28,24 @@ def unreadable(error: NbdError, noun: str) -> str:
 
 
 def little_space(scratch: Path, free_bytes: int, noun: str) -> str:
-    """Returns the message for a point in time that was ended to protect the node's file system."""
+    """Returns the message for a point in time that was ended to protect a file system's reserve."""
     return (
         f"{_PREFIX}: the old content of the blocks that the {noun} overwrites is saved in '{scratch}', and "
         f"only {free_bytes >> 20} MiB are left; {_FREE_SPACE.format(noun)}"
     )
 
 
-def not_preserved(scratch: Path, scratch_error: str, age_s: float, noun: str) -> str:
-    """Returns the message for a point in time that QEMU has given up.
+def not_preserved(files: Mapping[int, Path], age_s: float, noun: str) -> str:
+    """Returns the message for a point in time that QEMU has given up. This call blocks.
 
-    ``scratch_error`` is the result of ``write_error``. ``age_s`` is how long the point in time has existed.
+    ``files`` has the descriptors and folders of its scratch files. ``age_s`` is how long it has existed.
     """
-    if scratch_error:
-        return (
-            f"{_PREFIX}: the old content of the blocks that the {noun} overwrites must be saved, but "
-            f"'{scratch}' can't be written ({scratch_error}); {_FREE_SPACE.format(noun)}"
-        )
+    for file, folder in files.items():
+        if error := _write_error(file):
+            return (
+                f"{_PREFIX}: the old content of the blocks that the {noun} overwrites must be saved, but "
+                f"'{folder}' can't be written ({error}); {_FREE_SPACE.format(noun)}"
+            )
     if age_s < running.COPY_DEADLINE_S:
         return (
             f"{_PREFIX}: QEMU could not read the old content of blocks that the {noun} overwrote; check the "
@@ -56,7 +58,7 @@ def not_preserved(scratch: Path, scratch_error: str, age_s: float, noun: str) ->
     )
 
 
-def write_error(scratch_file: int) -> str:
+def _write_error(scratch_file: int) -> str:
     """Returns why a scratch file takes no more data, or "" if it does. This call blocks.
 
     The function appends to the file, so use it only after the point in time has failed.

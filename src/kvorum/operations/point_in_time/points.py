@@ -6,13 +6,12 @@ import asyncio
 import contextlib
 import itertools
 import logging
-import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import Any, TypeVar
 
 from kvorum.blocks import storage_daemon
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
@@ -26,7 +25,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, GuestLocked, QmpLost
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.core.reconciler import until
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.core.waiting import until_done
 from kvorum.guests.config import Disk, GuestConfig
@@ -38,7 +37,7 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle import disk_faults
 from kvorum.lifecycle.container_runner import attachment_of, disk_host, volumes_of
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import failure, running
+from kvorum.operations.point_in_time import failure, running, scratch
 from kvorum.operations.point_in_time.snapshots import PointSnapshots
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import nbd_server
@@ -47,7 +46,7 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.nbd_server import SOCKET
 from kvorum.qemu.tracking import at_rest
 from kvorum.qemu.tracking.record import REPLICATION, Changes, Reading
-from kvorum.storage import Source, Storages
+from kvorum.storage import Source, Storages, space
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
 
@@ -60,17 +59,9 @@ _STOPPED_SOCKETS = {running.REPLICATION: "nbd0", running.BACKUP: "nbd1"}
 """For a stopped guest, each reader has a socket of its own."""
 QEMU_EXIT_WAIT_S = 0.5
 DiskFilter = Callable[[str, Disk], bool]
-WATCH_S = 1.0
 END_TRIES = 3
 SAMPLES = 3
 """From so many changed ranges, the first and the last block become samples."""
-MIN_FREE_FRACTION = 0.05
-MIN_FREE_BYTES = 1 << 30
-"""The space that must stay free on a file system with scratch files.
-
-A scratch file keeps the old content of the blocks that a guest overwrites while a ``PointInTime`` is open.
-If the file system is smaller than 20 GiB, only 5 % of it must stay free (``MIN_FREE_FRACTION``).
-"""
 
 
 class Interrupted(GuestLocked):
@@ -137,7 +128,7 @@ class PointInTime:
     """Why the disks can't be read any more; empty while they can."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     scratch_bytes: int = 0
-    """The space that the scratch files occupy, measured once a second.
+    """The space that the scratch files occupy, measured at least every two seconds.
 
     These files keep the old content of the blocks that the guest overwrites.
     """
@@ -172,11 +163,16 @@ class _ActivePoint:
         """What the tracker knows about each disk's changes since the reader's base."""
         self.has_begun = asyncio.Event()
         self.cleanup = contextlib.AsyncExitStack()
-        self.scratch: list[IO[bytes]] = []
+        self.scratch: scratch.Files = {}
+        self.scratch_storage = ""
         self.began = time.monotonic()
         self.error = GuestError
         """The class of the error with which the reader learns that the point was lost."""
         self._closing = asyncio.Lock()
+
+    def scratch_descriptors(self) -> dict[int, Path]:
+        """Returns the folder of each open scratch file, by its descriptor."""
+        return {file.fileno(): folder for file, folder in self.scratch.items() if not file.closed}
 
     async def close(self, reason: str = "") -> None:
         """End the ``PointInTime`` and release its resources. It is safe to call this more than once.
@@ -249,11 +245,13 @@ class PointsInTime(Participant):
         history: int = 1,
         sends_nothing: bool = False,
         freezes: bool = True,
+        scratch_storage: str = "",
     ) -> AsyncIterator[PointInTime]:
         """Provide a point in time: a frozen view of the guest's disks, readable inside the ``with`` block.
 
         ``wanted`` selects disks; CD drives and cloud-init drives are always left out. ``freezes`` says
         whether a VM's agent freezes its file systems. Those of a container are always frozen.
+        ``scratch_storage`` gets the scratch files if it can hold them.
 
         ``tracker`` and ``base`` are for incremental reads. With a name in ``tracker``, QEMU records the
         guest's writes from now on. To read only what has changed, pass the same name next time, with this
@@ -268,7 +266,8 @@ class PointsInTime(Participant):
             await restart.wait()
         operation = Operation(Kind.READ_DISKS, vmid, origin, purpose)
         reading = Reading(tracker, base, "", history, sends_nothing)
-        async with self._open(await self._begin(operation, task_log, wanted, reading, freezes)) as point:
+        active = await self._begin(operation, task_log, wanted, reading, freezes, scratch_storage)
+        async with self._open(active) as point:
             yield point
 
     @contextlib.asynccontextmanager
@@ -354,7 +353,13 @@ class PointsInTime(Participant):
                     await self._end(host)
 
     async def _begin(
-        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, reading: Reading, freezes: bool
+        self,
+        operation: Operation,
+        task_log: TaskLog,
+        wanted: DiskFilter,
+        reading: Reading,
+        freezes: bool,
+        scratch_storage: str,
     ) -> _ActivePoint:
         vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
         async with gate.hold(operation):
@@ -362,7 +367,7 @@ class PointsInTime(Participant):
             active = await self._new(vmid, purpose, layer)
             active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
             active.reading = reading._replace(point=active.point.id)
-            active.freezes = freezes
+            active.freezes, active.scratch_storage = freezes, scratch_storage
             await self._capture(active, task_log, wanted)
             return active
 
@@ -503,9 +508,8 @@ class PointsInTime(Participant):
             bitmaps = await self._base_bitmaps(active, host, served)
             active.cleanup.push_async_callback(self._end, host)
             bitmap = active.reading.new if active.reading.reader else ""
-            switch = await running.prepare_served(
-                host, active.layer, served, self._scratch, active.scratch, bitmap
-            )
+            folders = await self._scratch_folders(active, {key: disks[key] for key in served}, task_log)
+            switch = await running.prepare_served(host, active.layer, served, folders, active.scratch, bitmap)
         async with freezing.frozen(attachment, task_log, disks):
             point.at = time.time()
             if switch is not None:
@@ -545,9 +549,10 @@ class PointsInTime(Participant):
             await active.cleanup.enter_async_context(self._storages.volumes.open(tpm, _USER, None))
             tpm_state, _ = await GuestDisks.of(self._storages.of(tpm)).open_file(tpm, guest.vmid)
         active.cleanup.push_async_callback(self._end, guest)
+        folders = await self._scratch_folders(active, disks, task_log)
         async with Quiesce(self._manager, guest, task_log, may_freeze=active.freezes) as quiesce:
             await running.begin(
-                guest, active.layer, keys, self._scratch, active.scratch, quiesce,
+                guest, active.layer, keys, folders, active.scratch, quiesce,
                 active.reading.new if active.reading.reader else "",
                 tpm_state,
             )  # fmt: skip
@@ -560,6 +565,20 @@ class PointsInTime(Participant):
         path, by_blocks = self._manager.starter.files.path(point.vmid, SOCKET), running.mixes_blocks(guest)
         for key in disks:
             point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix)
+
+    async def _scratch_folders(
+        self, active: _ActivePoint, disks: Mapping[str, Disk], task_log: TaskLog
+    ) -> dict[str, Path]:
+        """Returns where each disk's scratch file goes: where asked, beside the disk, or the system disk."""
+        if asked := active.scratch_storage:
+            if folder := await scratch.folder_on(self._storages, asked):
+                return dict.fromkeys(disks, folder)
+            task_log.line(f"fleecing skips storage '{asked}': it is no local directory with room for disks")
+        return {
+            key: await scratch.folder_on(self._storages, disk.volume.storage if disk.volume else "")
+            or self._scratch
+            for key, disk in disks.items()
+        }
 
     async def _give_way(self, active: _ActivePoint, reason: str) -> None:
         active.error = GuestLocked
@@ -611,21 +630,21 @@ class PointsInTime(Participant):
             await self._end(host)
 
     async def _watch(self, active: _ActivePoint) -> None:
-        """End the ``PointInTime`` if the file system that holds its scratch files is about to fill up."""
+        """End the ``PointInTime`` as soon as a scratch file takes space of its file system's reserve."""
 
-        async def is_over() -> bool:
-            if not (files := [file.fileno() for file in active.scratch]):
-                return True
-            space, active.point.scratch_bytes = await asyncio.to_thread(_scratch_usage, files)
-            free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
-            if is_short := free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
-                reason = failure.little_space(self._scratch, free, active.point.config.type.noun)
-                await asyncio.shield(self._close(active, reason))
-            return is_short
+        async def look() -> float | None:
+            usage = await asyncio.to_thread(scratch.usage, active.scratch_descriptors())
+            active.point.scratch_bytes = sum(size for _, size, _ in usage)
+            for folder, size, status in usage:
+                if size >= BLOCK_BYTES and status.avail < space.reserve_bytes(status):
+                    reason = failure.little_space(folder, status.avail, active.point.config.type.noun)
+                    await asyncio.shield(self._close(active, reason))
+                    return None
+            return space.safe_pause_s(status.avail - space.reserve_bytes(status) for _, _, status in usage)
 
         if active.scratch:
-            await clock.sleep(WATCH_S)
-            await until(is_over, every_s=WATCH_S)
+            await clock.sleep(space.MIN_WATCH_S)
+            await Reconciler("space of scratch files", look).run()
 
     async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
         """Returns the reason why a disk can't be read any more."""
@@ -638,8 +657,8 @@ class PointsInTime(Participant):
             return f"the {noun} stopped while its disks were being read"
         if error.code != failure.INVALID_VIEW or not active.scratch:
             return failure.unreadable(error, noun)
-        scratch_error = await asyncio.to_thread(failure.write_error, active.scratch[0].fileno())
-        return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began, noun)
+        age_s = time.monotonic() - active.began
+        return await asyncio.to_thread(failure.not_preserved, active.scratch_descriptors(), age_s, noun)
 
 
 def _samples(disk: PointDisk, changed: BlockSet) -> dict[int, str]:
@@ -653,11 +672,3 @@ def _samples(disk: PointDisk, changed: BlockSet) -> dict[int, str]:
 
 async def _nothing_pending() -> list[Pending]:
     return []
-
-
-def _scratch_usage(files: Sequence[int]) -> tuple[os.statvfs_result, int]:
-    """Returns the ``statvfs`` of the scratch files' file system, and how many bytes the files occupy.
-
-    This call blocks.
-    """
-    return os.fstatvfs(files[0]), sum(os.fstat(file).st_blocks * 512 for file in files)

@@ -31,6 +31,7 @@ from typing import IO, Any, NamedTuple
 
 from kvorum.core import durable
 from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.operations.point_in_time.scratch import Files
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes, nbd_server
 from kvorum.qemu.dirty_bitmaps import adding, recording
@@ -75,8 +76,8 @@ async def begin(
     guest: RunningGuest,
     layer: Layer,
     keys: Sequence[str],
-    scratch: Path,
-    files: list[IO[bytes]],
+    folders: Mapping[str, Path],
+    files: Files,
     quiesce: Quiesce,
     bitmap_name: str,
     tpm: Path | None,
@@ -84,12 +85,12 @@ async def begin(
     """Have QEMU preserve the current content of the disks in ``keys``, while the guest keeps writing to them.
 
     Before the guest overwrites a block, QEMU copies the block to a scratch file. This function creates one
-    scratch file per disk and appends it to ``files``.
+    scratch file per disk in its entry of ``folders``, and adds it to ``files``.
 
     If ``bitmap_name`` is not empty, each disk also gets a dirty bitmap with that name, which records all
     writes from this instant on.
 
-    If the guest has a TPM, pass the path of its state file as ``tpm``. A copy of that file is then appended
+    If the guest has a TPM, pass the path of its state file as ``tpm``. A copy of that file is then added
     to ``files`` too, and the guest stays paused until the caller leaves the context ``quiesce``.
 
     If this raises ``GuestError``, the caller must call ``end``.
@@ -103,7 +104,7 @@ async def begin(
     if guest.record.synchronous:  # QEMU can't put a switch below a filter later
         async with guest.rewiring:
             await block_nodes.add_switches(monitor, {*keys} - stacked - {"efidisk0"})
-    await _add_filters(guest, layer, disks, stacked, scratch, files)
+    await _add_filters(guest, layer, disks, stacked, folders, files)
     written = {*await block_nodes.with_device(monitor, keys), *stacked} if "efidisk0" in keys else keys
     await quiesce.freeze()
     commands = [*(guest.using(key, layer.filter + key) for key in written), *_tracking(nodes, bitmap_name)]
@@ -113,18 +114,23 @@ async def begin(
             commands = [("stop", None), *commands, *([] if stays_paused else [("cont", None)])]
         await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:
-        await _add_file(files, _copy, tpm, scratch)
-        await _open(monitor, "tpmstate0", files[-1].fileno(), layer.view)
+        descriptor = await _add_file(files, _copy, folders["tpmstate0"], tpm)
+        await _open(monitor, "tpmstate0", descriptor, layer.view)
 
 
 async def prepare_served(
-    host: DiskHost, layer: Layer, keys: Sequence[str], scratch: Path, files: list[IO[bytes]], bitmap_name: str
+    host: DiskHost,
+    layer: Layer,
+    keys: Sequence[str],
+    folders: Mapping[str, Path],
+    files: Files,
+    bitmap_name: str,
 ) -> Callable[[], Awaitable[None]]:
     """Like ``begin``, for a container's volumes. Returns the last step, which needs frozen file systems."""
     stacked = _keys_of(await host.used_nodes(), layer.other.filter) & {*keys}
     existing = await block_nodes.query_nodes(host.monitor)
     nodes = {key: block_nodes.disk_node(existing, key) for key in keys}
-    await _add_filters(host, layer, {key: existing[nodes[key]] for key in keys}, stacked, scratch, files)
+    await _add_filters(host, layer, {key: existing[nodes[key]] for key in keys}, stacked, folders, files)
     commands = [*_tracking(nodes, bitmap_name), *(host.using(key, layer.filter + key) for key in keys)]
     return partial(_execute, host.monitor, commands)
 
@@ -134,8 +140,8 @@ async def _add_filters(
     layer: Layer,
     disks: Mapping[str, Mapping[str, Any]],
     stacked: Collection[str],
-    scratch: Path,
-    files: list[IO[bytes]],
+    folders: Mapping[str, Path],
+    files: Files,
 ) -> None:
     """Give each disk a filter that nothing uses yet: above its base, or above the other layer's filter."""
     monitor, used = guest.monitor, await guest.used_nodes()
@@ -144,7 +150,7 @@ async def _add_filters(
         base = block_nodes.base_node(existing, key)
         if base not in used:  # an interrupted call may have left a switch
             base = str(disk["node-name"])
-        await _add_file(files, _scratch_file, scratch, int(disk["image"]["virtual-size"]))
+        descriptor = await _add_file(files, _scratch_file, folders[key], int(disk["image"]["virtual-size"]))
         filter_node = {
             "driver": "copy-before-write",
             "node-name": layer.filter + key,
@@ -158,7 +164,7 @@ async def _add_filters(
         }
         added = [_link(layer, key, layer.other.filter + key)] if key in stacked else []
         additions: list[Command] = [("blockdev-add", node) for node in (*added, filter_node)]
-        await _open(monitor, key, files[-1].fileno(), layer.scratch, *additions)
+        await _open(monitor, key, descriptor, layer.scratch, *additions)
 
 
 def _tracking(nodes: Mapping[str, str], name: str) -> list[Command]:
@@ -343,9 +349,10 @@ async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *comma
     await _execute(monitor, [add, remove, *commands])
 
 
-async def _add_file(files: list[IO[bytes]], make: Callable[..., IO[bytes]], *arguments: object) -> None:
-    """Make a file in a thread. It gets into ``files`` even after a cancellation, so that it is closed."""
-    await durable.in_thread(lambda: files.append(make(*arguments)))
+async def _add_file(files: Files, make: Callable[..., IO[bytes]], folder: Path, argument: object) -> int:
+    """Make a file, and return its descriptor. It gets into ``files`` even after a cancellation."""
+    await durable.in_thread(lambda: files.update({make(folder, argument): folder}))
+    return next(reversed(files)).fileno()
 
 
 def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
@@ -361,7 +368,7 @@ def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
     return file
 
 
-def _copy(source: Path, folder: Path) -> IO[bytes]:
+def _copy(folder: Path, source: Path) -> IO[bytes]:
     """Copy a small file into a new scratch file. This call blocks."""
     file = _scratch_file(folder, 0)
     try:
