@@ -8,14 +8,14 @@ typedef unsigned char u8;
 typedef unsigned short u16;
 typedef unsigned int u32;
 
-/* The boot sector loads the rest, and enters protected mode. The settings follow it. */
+/* The boot sector loads the rest, and enters protected mode. It clears the variables. The settings follow it. */
 asm(".code16\n"
     "    xor %ax, %ax; mov %ax, %ds; mov %ax, %ss; mov $0x6000, %esp\n"
     "    mov $packet, %si; mov $0x42, %ah; int $0x13\n"
     "    cli; lgdt segments; mov $1, %ax; lmsw %ax; ljmp $8, $1f\n"
     ".code32\n"
     "1:  mov $16, %ax; mov %ax, %ds; mov %ax, %es; mov %ax, %ss\n"
-    "    mov $__bss_start, %edi; mov $_end, %ecx; sub %edi, %ecx; xor %eax, %eax; cld; rep stosb\n"
+    "    mov $0x200000, %edi; mov $_end, %ecx; sub %edi, %ecx; xor %eax, %eax; cld; rep stosb\n"
     "    jmp run\n"
     /* An interrupt only ends the hlt in `idle`, and returns with interrupts off. */
     "on_timer: incl ticks\n"
@@ -307,7 +307,7 @@ static void plain_round(u32 first, u32 count) {
     for (u32 at = 0; at < count; at++)
         enqueue(WRITE, sector_of(first + at), load.plain_sectors, plain_data);
     finish();
-    if (count == report.left)
+    if (count == report.left || load.pause_ticks)
         execute(FLUSH, 0, 0, 0);
 }
 

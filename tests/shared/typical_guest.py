@@ -52,16 +52,16 @@ _SCATTER, _TRIM_EVERY = 40503, 7
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What the guest does. The default needs a few percent of a processor."""
+    """What the guest does. By default, it makes about 140 writes and trims a second."""
 
     depth: int = MAX_DEPTH
     """The requests in a round, which are in flight together."""
-    pause_ticks: int = 2
+    pause_ticks: int = 4
     """The pause between two rounds. The timer ticks 18 times a second."""
     count: int = FOR_EVER
     """The guest rests after so many requests."""
     plain_sectors: int = 0
-    """For benchmarks: the guest only makes writes of this size, up to 1 MiB, and flushes after the last one.
+    """For benchmarks: the guest only makes writes of this size, up to 1 MiB, and flushes before a pause.
 
     Its data can't be checked afterwards.
     """
