@@ -311,8 +311,8 @@ class GuestManager:
         await self.crashes.save()
 
     def _tidy(self) -> None:
+        self.starter.files.shorten_output()
         for guest in (guests := self.all_qemus()):
-            self.starter.files.shorten_output(guest.vmid)
             guest.memory.share_with(len(guests))
         self.crashes.prune(time.time())
 

@@ -177,9 +177,9 @@ class RunFiles:
         files = (path.name.partition(".") for path in self.directory.glob("*.*"))
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})
 
-    def shorten_output(self, vmid: int) -> None:
+    def shorten_output(self) -> None:
         """Cut long logs down to their last lines, because files in /run use memory. This call blocks."""
-        for path in (self.path(vmid, "log"), *self.directory.glob(f"{vmid}.*.log")):
+        for path in self.directory.glob("*.log"):
             with contextlib.suppress(OSError):
                 if path.stat().st_blocks * 512 > LONGEST_OUTPUT_BYTES:
                     tail = last_output(path)

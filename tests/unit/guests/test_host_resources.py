@@ -118,12 +118,12 @@ def test_excessive_qemu_output_is_truncated_while_it_is_written(tmp_path: Path) 
         for number in range(3):
             output.write(b"x" * (LONGEST_OUTPUT_BYTES + 4096) + b"\nlast words %d\n" % number)
             output.flush()
-            files.shorten_output(100)
+            files.shorten_output()
             assert log.stat().st_size < 8192
             assert log.read_text().endswith(f"last words {number}\n")
         output.write(b"more\n")
     assert log.read_text().endswith("last words 2\nmore\n")
-    files.shorten_output(101)
+    RunFiles(tmp_path / "missing").shorten_output()
 
 
 def test_a_running_qemu_is_found_by_its_own_id_however_large(monkeypatch: pytest.MonkeyPatch) -> None:

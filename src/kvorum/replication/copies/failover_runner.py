@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Collection
 from dataclasses import replace
 
 import msgspec
@@ -73,9 +72,7 @@ class Failovers:
         self._last_published: dict[str, tuple[float, bytes]] = {}
         """The number of the tick and the value, by key."""
         self._has_replicas = False
-        self._copies: MemoEach[str, Replica, Announced | None] = MemoEach(
-            lambda job, replica: _copy(replica, contents.read_shared_storages(self._store))
-        )
+        self._copies = MemoEach(self._to_announce)
         self._announced = Memo(announcement.decode)
         self._refusals: dict[str, Refusal] = {}
         self._turns = KeyedLocks[int]()
@@ -115,9 +112,9 @@ class Failovers:
         async with self._publishing:
             replicas = await asyncio.to_thread(self._receiver.replicas.existing)
             self._has_replicas = bool(replicas)
-            replicas = [each for each in replicas if not primary.is_promoted(self._store, each)]
+            version = self._store.version
             self._copies.keep_only({replica.job for replica in replicas})
-            copies = [copy for replica in replicas if (copy := self._copies.of(replica.job, replica))]
+            copies = [copy for each in replicas if (copy := self._copies.of(each.job, (each, version)))]
             newer = {c.job for c in copies if c.job in self._refusals and c.at != self._refusals[c.job].at}
             had_refusals = bool(self._refusals)
             self._refusals = {job: each for job, each in self._refusals.items() if job not in newer}
@@ -129,6 +126,13 @@ class Failovers:
                     await self._store.publish(announcement.REFUSALS_KEY, value, announcement.TTL_S)
                 for key, data in values.items():
                     await self._publish_value(key, data)
+
+    def _to_announce(self, job: str, state: tuple[Replica, int]) -> Announced | None:
+        replica, _store_version = state
+        if not primary.is_promoted(self._store, replica):
+            with contextlib.suppress(KvorumError):
+                return contents.copy_of(replica, contents.read_shared_storages(self._store))
+        return None
 
     async def _publish_value(self, key: str, data: bytes) -> None:
         # An earlier daemon may have announced what this node no longer has.
@@ -318,9 +322,3 @@ class Failovers:
     async def _forget(self, record: Failover) -> None:
         await edit_files(self._store, lambda edit: primary.forget(edit, record), who=ROOT)
         self._switched_at.pop(record.vmid, None)
-
-
-def _copy(replica: Replica, shared: Collection[str]) -> Announced | None:
-    with contextlib.suppress(KvorumError):
-        return contents.copy_of(replica, shared)
-    return None

@@ -7,12 +7,13 @@ has no mark, and its runs fail. A copy made meanwhile would mix the volume's sta
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
+from kvorum.core.memo import Memo
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.lifecycle.manager import GuestManager
@@ -41,16 +42,21 @@ class Borrowers(Participant):
         self._manager, self._storages, self._points, self._marks = manager, storages, points, marks
         self._operations: dict[int, tuple[Operation, frozenset[int]]] = {}
         """Each borrower's latest operation, such as its start, with the owners that it concerns."""
+        self._running = Memo(self._find_running)
 
-    def running(self) -> dict[int, str]:
+    def running(self) -> Mapping[int, str]:
         """Returns a clause for each owner that has a running borrower."""
+        configs = [guest.config for guest in self._manager.all_running()]
+        return self._running.of((self._manager.store.version, configs))
+
+    def _find_running(self, state: tuple[int, list[GuestConfig]]) -> Mapping[int, str]:
         found = {}
-        for guest in self._manager.all_running():
-            disks = [*guest.config.disks.values()]
+        for config in state[1]:
+            disks = [*config.disks.values()]
             with contextlib.suppress(KvorumError):
-                disks += self._manager.registry.config(guest.vmid).disks.values()
-            for owner, volume in self._borrowed(guest.vmid, disks).items():
-                found[owner] = f"{guest.config.label} is running and can write to '{volume}'"
+                disks += self._manager.registry.config(config.vmid).disks.values()
+            for owner, volume in self._borrowed(config.vmid, disks).items():
+                found[owner] = f"{config.label} is running and can write to '{volume}'"
         return found
 
     async def prepare(self, operation: Operation) -> None:

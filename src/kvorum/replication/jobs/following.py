@@ -90,6 +90,8 @@ class Follower:
         """Whether each job's replica has been usable since the job last began a run, or was last made due."""
         self._checked: dict[str, _Traces] = {}
         """The traces of each stopped guest when its replica got everything."""
+        self._settled: dict[str, object] = {}
+        """What ``due`` knew of each guest when it last found nothing to do or to wait for."""
         self._baselines: dict[str, renewal.Baseline] = {}
         self.is_waiting = False
         """Whether the result of ``due`` may change without an event."""
@@ -109,17 +111,29 @@ class Follower:
         self._disks.keep_only({job.vmid for job in jobs.values()})
         due, borrowed = [], self._borrowers.running() if jobs else {}
         self.is_waiting = False
-        for job in jobs.values():
+        manager, copies = self._manager, self._reader.copies() if jobs else {}
+        cluster = manager.store.version, manager.store.membership, reachable, borrowed
+        settled, self._settled = self._settled, {}
+        for id, job in jobs.items():
+            vmid, has_changed = job.vmid, False
+            is_used = manager.running(vmid) is not None or vmid in borrowed
+            is_outdated = not is_used and self._marks.is_outdated(vmid)
+            # Judging a guest is too slow to repeat for each run of another. It depends only on these facts.
+            facts = (
+                cluster, copies.get(vmid), is_used, is_outdated, manager.gate.busy(vmid),
+                self._marks.writes[vmid], self._seen.get(id), self._was_usable.get(id),
+            )  # fmt: skip
             try:
-                # Only a QEMU that bypassed the gate leaves a mark.
-                is_used = self._manager.running(job.vmid) is not None or job.vmid in borrowed
-                if is_used or self._marks.is_outdated(job.vmid):
-                    await self._marks.revoke(job.vmid)
-                look = self._look(job.vmid, borrowed)
-                has_changed = self._has_changed(job, look, is_reachable=job.target in reachable)
+                if settled.get(id) != facts:
+                    if is_used or is_outdated:  # only a QEMU that bypassed the gate leaves a mark
+                        await self._marks.revoke(vmid)
+                    look = self._look(vmid, borrowed)
+                    has_changed = self._has_changed(job, look, is_reachable=job.target in reachable)
+                if id not in self._changed:
+                    self._settled[id] = facts
                 if self._sessions.is_due(job, reachable) or has_changed:
-                    due.append(job.id)
-                self.is_waiting |= job.id in self._changed or (job.is_sync and is_used)
+                    due.append(id)
+                self.is_waiting |= id in self._changed or (job.is_sync and is_used)
             except KvorumError:  # the job's next run reports the error
                 self.is_waiting = True
         return due

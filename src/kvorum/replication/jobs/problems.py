@@ -167,8 +167,12 @@ def _enabled(
     """Returns the state of each enabled job whose guest is on one of ``nodes``."""
     owner_of = owners(store.guests())
     enabled = [job for job in jobs(store).values() if not (job.disabled or job.removing)]
+    states = reader.of_each({job.vmid for job in enabled if owner_of.get(job.vmid) in nodes}, now)
     return [
-        state for job in enabled if owner_of.get(job.vmid) in nodes and (state := reader.of_job(job, now))
+        state
+        for job in enabled
+        for state in states.get(job.vmid, ())
+        if (state.job, state.node) == (job.id, job.target)
     ]
 
 

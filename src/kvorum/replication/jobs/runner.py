@@ -20,6 +20,7 @@ from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
+from kvorum.core.memo import Memo
 from kvorum.core.reconciler import TICK_S, Reconciler, running, until
 from kvorum.core.task_lines import detail, prefixed, step
 from kvorum.core.waiting import until_first
@@ -135,6 +136,11 @@ class Runner:
         self._reader = FreshnessReader(store)
         self._points = points
         self._state = State()
+        self._configured_at = -1
+        """The store's version at the last ``_configure``."""
+        self._local: Memo[int, set[str]] = Memo(
+            lambda version: {id for id, job in jobs(store).items() if self._is_local(job)}
+        )
         self._logs: dict[str, JobLog] = {}
         self._warnings: dict[str, list[str]] = {}
         """The first warnings of the run that made each job's newest restore point."""
@@ -349,6 +355,9 @@ class Runner:
 
     def _configure(self) -> None:
         """Tell the scheduler which of the configured jobs have to run on this node."""
+        if self._configured_at == self._store.version:
+            return
+        self._configured_at = self._store.version
         schedules = {
             id: job.event for id, job in jobs(self._store).items()
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
@@ -513,7 +522,10 @@ class Runner:
     async def _reconcile(self) -> None:
         """Remove the replicas of removed jobs, and correct jobs that don't start at their guest's primary."""
         all_jobs, unsettled = jobs(self._store), {}
-        for job in all_jobs.values():
+        local, node = self._local.of(self._store.version), self._store.node
+        for job in [
+            job for id, job in all_jobs.items() if job.removing or (job.source != node and id in local)
+        ]:
             try:
                 await self._reconcile_job(job)
             except KvorumError as error:

@@ -202,10 +202,14 @@ def _to_start(jobs: Mapping[str, Job], now: float) -> tuple[str, ...]:
     free_slots = MAX_AT_ONCE - sum(job.running and not job.is_long for job in jobs.values())
     # A failing job may wait for minutes for its target, so the guest's other jobs don't wait for it.
     taken = {_guest(id) for id, job in jobs.items() if job.running and not job.failures}
-    waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
+    waiting = [
+        (job.due, id)
+        for id, job in jobs.items()
+        if not job.running and job.due is not None and job.due <= now
+    ]
     started: list[str] = []
-    for due, id in sorted(waiting):
-        if due <= now and len(started) < free_slots and _guest(id) not in taken:
+    for _, id in sorted(waiting):
+        if len(started) < free_slots and _guest(id) not in taken:
             started.append(id)
             taken.add(_guest(id))
     return tuple(started)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Annotated, Literal
 
 from pydantic import Field
@@ -156,14 +157,20 @@ async def replication_job(ctx: Context, p: ReplicationId) -> Marked[JobRow]:
 
 def rows(store: Store) -> list[Row]:
     """Returns all jobs as rows of the API."""
-    file, result = store.read(FILE), []
-    for section in sections.parse(file.text, GUARDS.parse) if file else ():
+    file = store.read(FILE)
+    return [dict(row) for row in _rows(file.text)] if file else []
+
+
+@functools.lru_cache(maxsize=1)
+def _rows(text: str) -> list[Row]:
+    result = []
+    for section in sections.parse(text, GUARDS.parse):
         guest, _, number = section.id.partition("-")
         if not (guest.isdecimal() and number.isdecimal()):
             continue
         row: Row = {"id": section.id, "type": section.type, "guest": int(guest), "jobnum": int(number)}
-        for key, text in section.options.items():
-            row[key] = section.flag(key, invalid=True) if key in _FLAGS else text
+        for key, value in section.options.items():
+            row[key] = section.flag(key, invalid=True) if key in _FLAGS else value
         if "rate" in section.options:
             row["rate"] = _number(section.options["rate"])
         if "points" in section.options:

@@ -78,6 +78,8 @@ class Replicas:
         self._warnings = defaultdict[str, list[str]](list)
         self._cache: dict[str, Replica] = {}
         """A cache of the records that this object has written, because a run needs its record many times."""
+        self._listed: dict[str, tuple[object, Replica | None]] = {}
+        """Each record at the last call of ``all``, after the values that show whether it has changed."""
 
     def read(self, job: str) -> Replica | None:
         """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. This call blocks."""
@@ -98,7 +100,15 @@ class Replicas:
 
     def all(self) -> list[Replica]:
         """Returns all records that can be read. This call blocks."""
-        return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
+        before, listed = self._listed, {}
+        for path in sorted(self._folder.glob(f"*{SUFFIX}"), key=str):
+            with contextlib.suppress(OSError, Unreadable):
+                job, file = path.stem, path.stat()
+                stamp = file.st_ino, file.st_ctime_ns, file.st_size, self._cache.get(job)
+                is_known = job in before and before[job][0] == stamp
+                listed[job] = before[job] if is_known else (stamp, self._record(job).read())
+        self._listed = listed
+        return [replica for _, replica in listed.values() if replica is not None]
 
     def of(self, vmid: int) -> list[Replica]:
         """Like ``all``, for one guest."""
