@@ -179,7 +179,11 @@ class BackupParameters(Parameters):
     )
     maxfiles: int | None = Field(None, ge=1, description="Has no effect: use 'prune-backups keep-last=N'.")
     fleecing: str | None = Field(
-        None, description="Has no effect: fleecing is always on, with the overwritten data kept on the node."
+        None,
+        description=(
+            "Where to keep the data that guests overwrite during the backup, such as '1,storage=fast'. "
+            "The storage must be a local directory. Fleecing itself is always on."
+        ),
     )
     performance: str | None = Field(
         None, description="Has no effect: Kvorum accepts the value and ignores it."
