@@ -39,8 +39,9 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.runtime import RunFiles
-from kvorum.qemu.seeding import exported
+from kvorum.qemu.seeding import FROM_BYTES, exported
 from kvorum.storage import Storages
+from kvorum.storage.roles.disks import GuestDisks
 from kvorum.vm.machine.firmware import guest_visible_bytes
 
 _USER = "a migration"
@@ -133,6 +134,23 @@ class HistorySender:
                 else:
                     await self._copy(disk, Step(PRESENT, disk.size, EMPTY, False), answer, folder, live)
 
+    def with_hidden_holes(self, request: Request, keys: Collection[str]) -> list[str]:
+        """Returns those disks of ``keys`` that are mostly holes of a thin pool, which QEMU would read."""
+        return [
+            disk.key
+            for disk in request.disks
+            if disk.key in keys
+            and disk.size - 2 * (disk.thin_size or 0) >= FROM_BYTES
+            and self._storages.of(VolumeId.parse(disk.volid)).capabilities.zeroes_take_space
+            and self._storages.get(disk.storage).is_sparse
+        ]
+
+    async def send_data(self, request: Request, answer: Answer, keys: Collection[str]) -> None:
+        """Send the data of volumes that no guest has open to new volumes, which read as zeroes."""
+        for disk in (disk for disk in request.disks if disk.key in keys):
+            async with self._folder(request) as folder:
+                await self._copy(disk, Step(PRESENT, disk.size, EMPTY, False), answer, folder, None)
+
     def summary(self) -> str:
         """Returns a log line with the amount of data."""
         return f"the volumes with snapshots took {self._sent_bytes / (1 << 20):.1f} MiB to send"
@@ -168,6 +186,8 @@ class HistorySender:
             await stack.enter_async_context(storage_daemon.serving(listening, nodes, objects=objects))
             new, old = live or Export(socket, "new"), Export(socket, "old") if "old" in states else None
             known = known_changes(states.get("old"), states.get("new"))
+            if (step.base, step.state) == (EMPTY, PRESENT):
+                known = await GuestDisks.of(self._storages.of(volume)).data_ranges(volume)
             work, progress = await stack.enter_async_context(
                 differences.copying(new, old, Export(socket, "target"), step.size, known, self._limiter)
             )

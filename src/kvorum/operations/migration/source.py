@@ -472,11 +472,12 @@ class Migration:
         targets = nbd_targets(answer, self._sent_keys())
         if (turn := self._request.turn) is not None:
             targets |= {key: mirror_target(turn, key, secret.OBJECT) for key in self._converted}
-        seeded = [
+        seeded = {
             *(disk.key for disk in self._request.disks if disk.history and disk.key in targets),
             *self._request.changed,
             *self._outgoing.thin_disks(self._request),
-        ]
+            *self._history.with_hidden_holes(self._request, copied_attached(self._request)),
+        }
         bitmap = self._replica.record if self._replica is not None else ""
         seed = partial(self._history.send_present, self._request, answer, guest, bitmap)
         check, rate_kib_s = self._target.check_online, self._options.rate_kib_s
@@ -504,9 +505,11 @@ class Migration:
 
     async def _copy_disks(self, keys: Sequence[str], folder: Path) -> None:
         assert self._answer is not None
+        thin = self._history.with_hidden_holes(self._request, keys)
+        await self._history.send_data(self._request, self._answer, thin)
         await copy_disks(
             self._request,
-            keys,
+            [key for key in keys if key not in thin],
             self._answer,
             self._services.storages,
             folder,

@@ -1,0 +1,51 @@
+"""Tests that a migration reads no range that the disk's storage reports as zeroes."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+from replica_bytes import MIB
+from system.together.test_tracked_changes import Disk
+from three_nodes import ThreeNodes
+
+from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.storage.kinds.lvm import thin_devices
+
+
+def assert_zeroes(disk: Disk, place: str) -> None:
+    command = ["-f", disk.image.suffix[1:] or "raw", "-c", f"read -q -P 0 {place}", disk.image]
+    subprocess.run(["qemu-io", "-r", "-U", *command], check=True)
+
+
+async def test_a_trim_after_the_last_run_is_not_read_and_reaches_the_replica(three_nodes: ThreeNodes) -> None:
+    cluster, disk, renew = three_nodes, Disk(three_nodes), ReplicaCopies.renew
+    await cluster.create(100, scsi0="local:0.25,format=qcow2,discard=on", start=1)
+    await cluster.write(100, 7)
+    await disk.write(1, 100)
+    await cluster.replicate(100, "n2")
+
+    async def trim_afterwards(*arguments):
+        copy = await renew(*arguments)
+        await disk.send("discard 1M 255M")
+        return copy
+
+    cluster.patch.setattr(ReplicaCopies, "renew", trim_afterwards)
+    await disk.operate("POST", "migrate", target="n2", online=1, **{"with-local-disks": 1})
+    await disk.send("flush")
+    assert cluster.read(100) == 7 and disk.read_bytes < 8 * MIB
+    assert_zeroes(disk, "100M 1M")
+
+
+@pytest.mark.parametrize(("online", "storage"), [(0, "thin"), (1, "thin"), (1, "local")])
+async def test_holes_that_only_a_thin_pool_knows_are_not_read(three_nodes: ThreeNodes, online, storage):
+    cluster, disk = three_nodes, Disk(three_nodes)
+    await cluster.add_lvm()
+    await cluster.create(100, scsi0="thin:0.125,discard=on", start=online)
+    with disk.image.open("r+b") as device:
+        device.write(b"\7" * 2 * MIB)  # the second MiB arrives only if somebody reads it
+    cluster.patch.setattr(thin_devices, "allocated_ranges", lambda device, record: [(0, MIB)])
+    options = {"online": online, "with-local-disks": 1, "targetstorage": storage}
+    await disk.operate("POST", "migrate", target="n2", **options)
+    assert cluster.read(100) == 7
+    assert_zeroes(disk, "1M 1M")
