@@ -52,7 +52,6 @@ class FreshnessReader:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._shared = Memo(contents.shared_storages)
         self._disks: MemoEach[int, _Inputs, _Disks] = MemoEach(_disks)
         self._copies = Memo(_copies_by_guest)
         self._errors = Memo(_decode_errors)
@@ -108,8 +107,7 @@ class FreshnessReader:
         type = GuestType.of_path(path or "")
         if path is None or (file := store.read(path)) is None:
             return "", _Disks(None, ()), type
-        storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
-        shared = self._shared.of(storages.text if storages else "")
+        shared, record = contents.read_shared_storages(store), failover.unfinished(store, vmid)
         token = contents.token_of(store, type, vmid)
         disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid)), token))
         return record.source if record is not None else path.split("/")[1], disks, type

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import uuid
 from collections.abc import Collection, Iterable, Mapping
@@ -109,6 +110,7 @@ def storage_entries(text: str) -> dict[str, StorageEntry]:
     return {each.id: entry_of(each.type, each.id, each.options) for each in sections.parse(text)}
 
 
+@functools.lru_cache(maxsize=4)
 def shared_storages(text: str) -> frozenset[str]:
     """Returns the storages that all nodes share, from the text of storage.cfg."""
     return frozenset(name for name, entry in storage_entries(text).items() if entry.shared)
