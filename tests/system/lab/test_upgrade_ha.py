@@ -136,6 +136,9 @@ def fail_over_from_an_old_node(world: World) -> None:
     cluster.run_ok("n2", "pvesr", "disable", f"{PENDING}-0")
     for vmid in (PENDING, FAILED):
         write(world, "n2", vmid, LAST_STATE)
+    # The switch runs qemu-img only to roll back what an interrupted run has left in the replica.
+    leftover = f"ls /var/lib/vz/images/{PENDING}/*.qcow2 | xargs -n1 qemu-io -c 'write -P {LOST} 64k 64k'"
+    cluster.run_ok("n1", "sh", "-c", leftover)
     script = f"cat >/usr/local/bin/qemu-img && chmod +x /usr/local/bin/qemu-img && touch {HOLD}"
     cluster.run_ok("n1", "sh", "-c", script, input=HELD_QEMU_IMG)
     fail_over(world, "n2", "n3", 10)
