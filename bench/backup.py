@@ -53,9 +53,12 @@ from figures import median, ratio, show
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
+import node_qemu
+import pytest
 from guests_world import Lines, World, qemu_facts
 from saved_guest import News
 from scopes import Scopes
+from typical_hardware import disk_options
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
@@ -120,7 +123,8 @@ class Bench:
             if vmid in boot:
                 with storage.path(volume).open("r+b") as disk:
                     disk.write(boot[vmid])
-            text = f"boot: order=virtio0\nmemory: 64\nvga: none\nvirtio0: {volume},size={size}M\n"
+            disk = f"{volume},{disk_options(self.node.manager.starter.facts)},size={size}M"
+            text = f"boot: order=virtio0\nmemory: 64\nvga: none\nvirtio0: {disk}\n"
             await self.world.shared.write(f"nodes/n1/qemu-server/{vmid}.conf", text)
 
     def disk(self, vmid: int) -> Path:
@@ -275,11 +279,17 @@ def _fill(path: Path, size: int) -> None:
         source.wait()
 
 
+async def two_nodes(root: Path) -> World:
+    """Returns two nodes that use the nodes' own QEMU, if the lab has it."""
+    node_qemu.prefer(pytest.MonkeyPatch(), root)
+    return World(root, await qemu_facts())
+
+
 async def measure(
     root: Path, rounds: int, data_mib: int, large_gib: int, group: Path | None, only: str | None
 ) -> None:
     """Runs all measurements alternately, and prints the figures."""
-    world = World(root, await qemu_facts())
+    world = await two_nodes(root)
     await world.setup()
     bench = Bench(world)
     if group is not None:

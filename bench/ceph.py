@@ -55,7 +55,7 @@ async def first_write(cluster: Cluster, nodes: list[str]) -> float:
 def failover(cluster: Cluster, storage: str) -> float:
     """Returns the seconds from the power cut to the first write."""
     disk = f"{storage}:0,import-from=/mnt/shared/counting.raw,format=raw,cache=writethrough"
-    cluster.create("n3", VMID, "--scsihw", "virtio-scsi-pci", "--scsi0", disk)
+    cluster.create("n3", VMID, "--scsihw", "virtio-scsi-single", "--scsi0", f"{disk},discard=on,iothread=1")
     cluster.run_ok("n3", "ha-manager", "add", f"vm:{VMID}")
     asyncio.run(first_write(cluster, ["n3"]))
     cluster.until("n1", f"ha-manager status | grep -q 'vm:{VMID} (n3, started'", DEADLINE_S)

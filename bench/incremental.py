@@ -19,7 +19,7 @@ from collections import defaultdict
 from pathlib import Path
 
 import msgspec
-from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, World, qemu_facts, seconds
+from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, seconds, two_nodes
 from figures import median, show
 
 from kvorum.backup.restore.restore import Restores
@@ -85,7 +85,7 @@ async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: i
 
 async def measure(root: Path, rounds: int, data_mib: int) -> None:
     """Print the medians of all rounds."""
-    world, figures = World(root, await qemu_facts()), defaultdict[str, list[float]](list)
+    world, figures = await two_nodes(root), defaultdict[str, list[float]](list)
     await world.setup()
     try:
         bench = Bench(world)

@@ -26,7 +26,7 @@ import tempfile
 from collections import defaultdict
 from pathlib import Path
 
-from backup import DATA, LARGE, RESTORED, THREADS, Bench, Lines, World, qemu_facts, seconds
+from backup import DATA, LARGE, RESTORED, THREADS, Bench, Lines, seconds, two_nodes
 from backup_server import CHUNK, MANIFEST, SECRET, BackupServer, blob_of, data_of, entry_of, index_of
 from figures import median, show
 from incremental import change
@@ -93,7 +93,7 @@ async def large_disk(bench: Bench, server: BackupServer, size: int) -> None:
 
 async def measure(root: Path, rounds: int, data_mib: int, large_gib: int) -> None:
     """Print the medians of all rounds."""
-    world, figures = World(root, await qemu_facts()), defaultdict[str, list[float]](list)
+    world, figures = await two_nodes(root), defaultdict[str, list[float]](list)
     await world.setup()
     try:
         bench = Bench(world)

@@ -24,6 +24,8 @@ from figures import median, ratio, show
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
+import node_qemu
+import pytest
 from guests_world import World, qemu_facts
 from replication_world import KEYS, MIB, Replication
 
@@ -58,6 +60,7 @@ async def served(root: Path) -> AsyncIterator[tuple[str, str]]:
 
 async def measure(root: Path) -> None:
     """Runs full and incremental replications, and prints the times."""
+    node_qemu.prefer(pytest.MonkeyPatch(), root)
     world = World(root, await qemu_facts())
     await world.setup()
     job = Replication(world)

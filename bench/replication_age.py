@@ -48,7 +48,7 @@ def replicated(cluster: DemoCluster, number: int, data_mib: int, requests: int) 
     node, target = (cluster.nodes[index % 3] for index in (number, number + 1))
     vmid, job, image = str(FIRST + number), f"{FIRST + number}-0", cluster.lab.places.shared / "bench.raw"
     image.write_bytes(mixed_sector(data_mib * MIB // 512, requests) + os.urandom(data_mib * MIB - 512))
-    disk = f"local:0,import-from={SHARED_MOUNT}/{image.name},format=raw"
+    disk = f"local:0,import-from={SHARED_MOUNT}/{image.name},format=raw,discard=on,iothread=1"
     cluster.run(
         node, "qm", "create", vmid, "--memory", "32", "--vga", "none", "--tablet", "0", "--virtio0", disk
     )

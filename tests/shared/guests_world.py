@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
+import node_qemu
 import pytest
 import stand_ins
 from built import Nobody, daemon_in
@@ -48,7 +49,8 @@ _features: dict[str | None, tuple[str, dict[str, str], frozenset[str], bool]] = 
 
 async def qemu_facts() -> NodeFacts:
     """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
-    if (program := shutil.which(QEMU)) not in _features:
+    program = "the nodes' own" if node_qemu.is_in_use() else shutil.which(QEMU)
+    if program not in _features:
         _features[program] = await query_features(QEMU)
     version, machines, types, has_spice = _features[program]
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 
 from guests_world import World
+from typical_hardware import CONTROLLER, disk_options
 
 from kvorum.operations.migration.departure import until_gone
 
 
 async def create(world: World, storage: str = "shared", extra: str = "") -> None:
     volume = await world.nodes["n1"].storages.get(storage).allocate(100, 8 << 20, "qcow2")
-    disk = f"scsihw: virtio-scsi-pci\nscsi0: {volume},size=8M\n"
+    options = disk_options(world.nodes["n1"].manager.starter.facts)
+    disk = f"scsihw: {CONTROLLER}\nscsi0: {volume},{options},size=8M\n"
     text = f"memory: 32\nname: t\n{disk}serial0: socket\nvga: none\n{extra}"
     await world.shared.write("nodes/n1/qemu-server/100.conf", text)
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 from guests_world import Lines, World
+from typical_hardware import CONTROLLER, disk_options
 
 import kvorum
 from kvorum.core.errors import Unreachable
@@ -80,7 +81,7 @@ class Replication:
         self.log = Lines()
 
     async def setup(self) -> None:
-        lines = ["memory: 32", "vga: none", "scsihw: virtio-scsi-pci", f"smbios1: uuid={UUID}"]
+        lines = ["memory: 32", "vga: none", f"scsihw: {CONTROLLER}", f"smbios1: uuid={UUID}"]
         lines.append(f"vmgenid: {UUID}")
         for node in self.world.nodes:
             await self.world.shared.write(
@@ -91,7 +92,7 @@ class Replication:
             volume = await storage.allocate(100, 16 * MIB, format)
             command = ["qemu-io", "-f", format, "-c", "write -P 1 0 4M", str(storage.path(volume))]
             subprocess.run(command, check=True, capture_output=True)
-            lines.append(f"{key}: {volume},size=16M")
+            lines.append(f"{key}: {volume},{disk_options(self.source.manager.starter.facts)},size=16M")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
         await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
 

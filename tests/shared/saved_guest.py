@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from guests_world import Lines, Node, World
 from images_world import image_io
+from typical_hardware import CONTROLLER, disk_options
 
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
@@ -63,11 +64,13 @@ class Saved:
         )
         storage = self.node.storages.get("local")
         lines = ["#the web\n", "memory: 32\n", "name: web01\n", "serial0: socket\n", "vga: none\n"]
+        lines.append(f"scsihw: {CONTROLLER}\n")
+        typical = disk_options(self.node.manager.starter.facts)
         for number, (key, format) in enumerate((("scsi0", "qcow2"), ("scsi1", "raw"), ("scsi2", "raw"))):
             volume = await storage.allocate(100, 8 * MIB, format)
             image_io(storage.path(volume), format, f"write -P {number + 1} 1M 4M")
             option = ",backup=0" if key == "scsi2" else ""
-            lines.append(f"{key}: {volume},size=8M{option}\n")
+            lines.append(f"{key}: {volume},{typical},size=8M{option}\n")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "".join(lines))
 
     async def back_up(self, *vmids: int, **options: Any) -> None:

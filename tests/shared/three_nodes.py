@@ -32,6 +32,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar
 
 import msgspec
+import node_qemu
 import psutil
 import pytest
 from built import daemon_in
@@ -41,6 +42,7 @@ from guests_world import NodeView, qemu_facts
 from memory_store import MemoryStore
 from skips import require_qemu
 from stream_server import unix_server
+from typical_hardware import disk_options, typical
 
 import kvorum
 from kvorum.container.volumes import mounts
@@ -506,8 +508,11 @@ class ThreeNodes:
         return VmConfig.parse(vmid, file.text)
 
     async def create(self, vmid: int, node: str = "n1", **settings: object) -> None:
-        """Create a tiny guest with no operating system. Pass disks like ``scsi0="local:0.01"``."""
-        tiny = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci"}
+        """Create a tiny guest with no operating system. Pass disks like ``scsi0="local:0.01"``.
+
+        It has the typical hardware. To unplug a disk while it runs, pass ``scsihw="virtio-scsi-pci"``.
+        """
+        tiny, settings = {"memory": 32, "vga": "none"}, typical(settings, disk_options(self.facts))
         await self.run("POST", f"/nodes/{node}/qemu", {"vmid": vmid, **tiny, **settings})
 
     async def write(self, vmid: int, byte: int, key: str = "scsi0") -> None:
@@ -566,10 +571,15 @@ async def _end_leftovers(earlier: set[asyncio.Task[Any]]) -> None:
 
 @contextlib.asynccontextmanager
 async def running_cluster(root: Path, facts: NodeFacts | None = None) -> AsyncIterator[ThreeNodes]:
-    """Yields a cluster in the folder ``root``, whose path must be short enough for sockets."""
+    """Yields a cluster in the folder ``root``, whose path must be short enough for sockets.
+
+    Without ``facts``, it uses the nodes' QEMU if the lab has that.
+    """
     require_qemu()
-    cluster = ThreeNodes(root, facts or await qemu_facts())
     async with contextlib.AsyncExitStack() as stack:
+        if facts is None:
+            node_qemu.prefer(stack.enter_context(pytest.MonkeyPatch.context()), root)
+        cluster = ThreeNodes(root, facts or await qemu_facts())
         patch = cluster.patch
         stack.callback(patch.undo)
         stack.push_async_callback(_end_leftovers, asyncio.all_tasks())

@@ -32,7 +32,6 @@ from pathlib import Path
 
 import three_nodes
 from three_nodes import ThreeNodes
-from typical_hardware import typical
 
 from kvorum.core.guest_errors import AgentAbsent
 from kvorum.core.ids import VolumeId
@@ -137,6 +136,11 @@ class Layout:
         sectors = self.span // SECTOR or self.size // SECTOR - _FIRST_SECTOR
         return sectors // self.places // _PLACE_SECTORS * _PLACE_SECTORS
 
+    @property
+    def offsets(self) -> list[int]:
+        """The first byte of each place."""
+        return [(_FIRST_SECTOR + place * self._stride) * SECTOR for place in range(self.places)]
+
     def program(self, load: Load = PACED) -> bytes:
         """Returns the first bytes of the disk. Each boot begins with ``load``."""
         assert self._stride and self.places.bit_count() == 1 and self.places > MAX_DEPTH
@@ -193,7 +197,7 @@ class TypicalGuest:
         image = self.cluster.root / f"typical-{self.vmid}.raw"
         self.layout.write_image(image, self.load)
         own = {"scsi0": f"{storage}:0,import-from={image},{options}", "boot": "order=scsi0", "agent": 1}
-        await self.cluster.create(self.vmid, "n1", **typical(own | settings))
+        await self.cluster.create(self.vmid, "n1", **own | settings)
         image.unlink()
 
     async def start(self) -> Report:

@@ -22,10 +22,11 @@ DEADLINE_S = 180
 def settings(lab: Lab) -> list[str]:
     """Returns the options for a counting guest with a qcow2 and a raw disk."""
     write_image(lab.places.shared / "counting.raw", DISKS)
+    options = "cache=writethrough,discard=on,iothread=1"
     return [
-        *("--memory", "32", "--scsihw", "virtio-scsi-pci", "--boot", "order=scsi0;scsi1"),
-        *("--scsi0", f"local:0,import-from={SHARED_MOUNT}/counting.raw,format=qcow2,cache=writethrough"),
-        *("--scsi1", f"local:{DISK_BYTES / (1 << 30)},format=raw,cache=writethrough"),
+        *("--memory", "32", "--scsihw", "virtio-scsi-single", "--boot", "order=scsi0;scsi1"),
+        *("--scsi0", f"local:0,import-from={SHARED_MOUNT}/counting.raw,format=qcow2,{options}"),
+        *("--scsi1", f"local:{DISK_BYTES / (1 << 30)},format=raw,{options}"),
     ]
 
 

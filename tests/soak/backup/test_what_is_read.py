@@ -60,7 +60,7 @@ async def save_and_compare(guest):
 @pytest.mark.parametrize("seen_by", ["QEMU", "the storage"])
 async def test_trimmed_ranges_are_not_read_and_come_back_as_zeroes(guest, read_mib, seen_by, monkeypatch):
     store, path = guest.world.shared, "nodes/n1/qemu-server/100.conf"
-    await store.write(path, store.read(path).text.replace("size=8M", "size=8M,discard=on,detect_zeroes=0"))
+    await store.write(path, store.read(path).text.replace("size=8M", "size=8M,detect_zeroes=0"))
     guest.write_while_off(b"\5" * 32 * MIB)
     await guest.node.manager.start(100)
     await guest.save()

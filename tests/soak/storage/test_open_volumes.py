@@ -70,7 +70,7 @@ async def read(cluster: ThreeNodes, vmid: int, key: str = "scsi0") -> int:
 
 
 async def test_a_guest_has_exactly_its_drives_open_while_it_runs(cluster: ThreeNodes) -> None:
-    await cluster.create(100, scsi0=f"thin:{SIZE}", ide2="thin:cloudinit")
+    await cluster.create(100, scsi0=f"thin:{SIZE}", ide2="thin:cloudinit", scsihw="virtio-scsi-pci")
     assert not active(cluster)
     await power(cluster, 100, "start")
     drives = {"n1 thin:vm-100-disk-0", "n1 thin:vm-100-cloudinit"}

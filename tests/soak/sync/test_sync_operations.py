@@ -61,7 +61,7 @@ async def test_a_trim_frees_space_on_both_nodes(world: World, monkeypatch: pytes
 
 
 async def test_each_change_of_the_disks_ends_in_sync_with_equal_bytes(world: World) -> None:
-    await world.start()
+    await world.start(scsihw="virtio-scsi-pci")
     steps: list[tuple[str, str, dict[str, object]]] = [
         ("POST", "config", {"scsi2": "local:0.01,format=qcow2"}),
         ("POST", "move_disk", {"disk": "scsi1", "storage": "local", "format": "qcow2", "delete": 1}),

@@ -74,7 +74,9 @@ async def test_a_disk_that_becomes_a_cd_drive_leaves_sync(world: World) -> None:
 
 async def test_a_configuration_that_was_edited_by_hand_is_not_trusted(world: World) -> None:
     cluster = world.cluster
-    await world.start(scsi2="local:0.0625,format=raw", scsi3="local:0.0625,format=raw")
+    await world.start(
+        scsihw="virtio-scsi-pci", scsi2="local:0.0625,format=raw", scsi3="local:0.0625,format=raw"
+    )
     await world.operate("POST", "config", delete="scsi3")
     other = cluster.config(100).unused["unused0"].file
     with cluster.image("n1", VolumeId.parse(other)).open("r+b") as file:
