@@ -38,9 +38,10 @@ THAW_S = 180
 """After this time, a node that no watchdog has reset continues. Its LRM then resets it."""
 _FROZEN = ("pve-ha-lrm", "corosync", "corosync-qdevice")
 _SETTINGS = {
-    "name": runs.VM_NAME, "memory": 32, "vga": "none", "tablet": 0, "boot": "order=virtio0",
-    "description": "A VM of the self-test. Kvorum removes it.",
+    "name": runs.VM_NAME, "memory": 32, "vga": "none", "tablet": 0, "boot": "order=scsi0",
+    "scsihw": "virtio-scsi-single", "description": "A VM of the self-test. Kvorum removes it.",
 }  # fmt: skip
+_DISK_OPTIONS = "discard=on,iothread=1,werror=stop"
 _Call = tuple[str, str, Mapping[str, object]]
 
 
@@ -194,8 +195,8 @@ class Agent:
         kvm: Any = await monitor.execute("query-kvm")
         drives: Any = await monitor.execute("query-blockstats")
         stats = max((drive["stats"] for drive in drives), key=lambda each: each["wr_operations"])
-        write_ms = stats["wr_total_time_ns"] / max(1, stats["wr_operations"]) / 1e6
-        return replace(count, write_ms=write_ms, has_kvm=kvm["enabled"])
+        means_ns = (stats[f"{k}_total_time_ns"] / max(1, stats[f"{k}_operations"]) for k in ("wr", "flush"))
+        return replace(count, write_ms=sum(means_ns) / 1e6, has_kvm=kvm["enabled"])
 
     async def _on_guest(self, step: OnGuest) -> guest.Count | Taken | None:
         run, registry = self._run(), self._manager.registry
@@ -215,11 +216,12 @@ class Agent:
         return await self._ctx.service(Steps).call(self._ctx, *call)
 
     async def _creation(self, step: OnGuest, image: Path) -> _Call:
-        await durable.in_thread(durable.write, image, guest.boot_sector().ljust(guest.DISK_BYTES, b"\0"))
+        await durable.in_thread(durable.write, image, guest.image())
+        await durable.in_thread(os.truncate, image, guest.DISK_BYTES)
         entry = self._storages.config().get(step.target)
         format = chosen.format_with_snapshots(self._storages, entry)
-        disk = f"{entry.id}:0,import-from={image}" + (f",format={format}" if format else "")
-        return "POST", f"/nodes/{self._store.node}/qemu", {**_SETTINGS, "vmid": step.vmid, "virtio0": disk}
+        disk = f"{entry.id}:0,import-from={image},{_DISK_OPTIONS}" + (f",format={format}" if format else "")
+        return "POST", f"/nodes/{self._store.node}/qemu", {**_SETTINGS, "vmid": step.vmid, "scsi0": disk}
 
     async def _restoration(self, step: OnGuest) -> _Call:
         if not (backups := await self._storages.content(step.target, step.vmid, ("backup",))):

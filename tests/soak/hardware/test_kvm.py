@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
 from collections.abc import Iterator
@@ -147,11 +148,12 @@ def test_the_packages_limit_lets_a_virtio_card_work_with_many_dimms(machine: Vm)
 
 def test_the_selftests_vm_counts_under_kvm(machine: Vm) -> None:
     script = f"""{LOAD_KVM}
-        echo {guest.boot_sector().hex().upper()} | basenc -d --base16 >/run/ring
+        echo {gzip.compress(guest.image()).hex().upper()} | basenc -d --base16 | gunzip >/run/ring
         truncate -s {guest.DISK_BYTES} /run/ring
         (until test $(od -An -tu4 -j 40960 -N4 /run/ring) != 0; do sleep 2; done; echo '{guest.DUMP}'
         echo quit) |
         qemu-system-x86_64 -accel kvm -m 32 -nodefaults -display none -monitor stdio \\
-            -drive file=/run/ring,format=raw,if=virtio | grep ': 0x'"""
+            -drive file=/run/ring,format=raw,if=none,id=ring,discard=unmap -object iothread,id=thread \\
+            -device virtio-scsi-pci,iothread=thread -device scsi-hd,drive=ring | grep ': 0x'"""
     count = guest.parse(machine.shell(script, timeout_s=900))
     assert count is not None and count.flushed >= 8

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from three_nodes import ThreeNodes, until
+from three_nodes import DEADLINE_S, ThreeNodes, until
 from unit.ha.test_ha_checks import cluster
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.features import SELFTEST, NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.ha.outlook.prospects import Prospects
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
 from kvorum.problems.runner import Runner
-from kvorum.selftest import network, obstacles, runs, steps, task, wire
+from kvorum.selftest import guest, network, obstacles, runs, steps, task, wire
 from kvorum.selftest.agent import Agent
 from kvorum.selftest.sweeper import Sweeper
 from kvorum.tasks import TaskRunner
@@ -73,6 +75,27 @@ async def test_two_nodes_are_tested_beside_an_old_one_and_users_notice_nothing(
     ]
     assert await traces(nodes) == [orphan]
     assert not [call for call in rendered.call_args_list if re.search(r"\b99999\d{3}[1-9]\b", str(call))]
+
+
+async def test_the_test_vm_has_an_iothread_and_writes_and_trims_all_over_its_disk(nodes: ThreeNodes) -> None:
+    node, vmid = nodes["n1"], 999990000
+    async with node.service(Sweeper).sparing(vmids := range(vmid, vmid + 1)):
+        run = runs.Run("n1", (runs.Searched("n1", ("local",)),))
+        await node.store.write(runs.path_of(vmids), msgspec.json.encode(run))
+        take = node.service(Agent).take
+        for action in ("create", "start"):
+            await nodes.wait((await take(steps.OnGuest(action, vmid, "local"))).upid)
+        async with asyncio.timeout(DEADLINE_S):
+            while not (count := await take(steps.OnGuest("count", vmid))) or count.flushed < 32:
+                await asyncio.sleep(0.1)
+        monitor = node.service(GuestManager).require_qemu(vmid).monitor
+        assert await monitor.execute("query-iothreads")
+        stats = (await monitor.execute("query-blockstats"))[0]["stats"]
+        assert stats["unmap_operations"] and stats["wr_highest_offset"] > 0.9 * guest.DISK_BYTES
+        assert stats["flush_operations"] >= count.flushed
+        assert nodes.image("n1", nodes.config(vmid).disks["scsi0"].volume).stat().st_blocks * 512 < 6 << 20
+        await nodes.run("POST", f"{nodes.vm(vmid)}/status/shutdown")
+    assert not await traces(nodes)
 
 
 async def test_a_drill_is_refused_while_it_would_harm(nodes: ThreeNodes) -> None:
