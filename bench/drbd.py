@@ -5,7 +5,7 @@ log, and Kvorum has a thin pool. Each case changes 64 MiB within the first 8 GiB
 
 - ``stop_and_start``: the VM stops and starts. DRBD's device is demoted and promoted.
 - ``reboot_without_peer``: the changes happen while the target is away. Then the source reboots.
-- ``power_cut``: the source loses its power in sync. Earlier writes all over those 8 GiB have filled the logs.
+- ``power_cut``: the source loses its power in sync. Earlier writes over those 8 GiB have filled DRBD's log.
 
 The reads are those of the disks, with metadata. ``sent_mib`` is all that the source's bridge sends.
 """

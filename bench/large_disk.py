@@ -1,191 +1,271 @@
-"""Counts what the replication of a large disk reads, and measures what the write-intent log costs a guest.
+"""Measures what replication costs the typical guest with a large disk, in processor time and in counts.
 
-Three nodes run in one process. The disk is a qcow2 image with preallocated metadata. Before each event, the
-guest writes 128 MiB: half of it in one piece, and half in 64 places.
+Three nodes run in one process, with pvedaemon's environment and with disks in memory. ``qemu_us`` is QEMU's
+processor time for a write, without the guest's emulated processor. ``others_us`` is that of all daemons and
+storage daemons. Each baseline is the same guest without a job, and the two guests take turns.
 
-- ``read_mib`` is what each node reads of the disk until the replica is up to date. The baseline is the event
-  ``foreign_write``, which needs a full comparison. ``cpu_s`` is the whole machine's processor time meanwhile.
-- ``protected_s`` lasts from the beginning of a synchronous guest's start until the cluster knows it in sync.
-- ``writes`` are the first ones after a run, which has emptied the log. The baseline is the same disk without
-  a log. The requests enter QEMU by NBD, so emulation does not count.
+- ``scattered``: writes of 4 KiB all over 30 GiB, 32 at once, right after a run and during one. The run has
+  a rate limit, so that nearly each write must save the old data first. ``system_flushes`` and ``system_kib``
+  are those of the node's system disk, for all writes of the worst round.
+- ``trim``: the run after the guest has trimmed all its free space.
+- ``ceiling``: writes in sync. ``ceiling_per_s`` is how many writes would fill the busiest thread.
+- ``crash``: the way back to an up-to-date replica after each event. Before it, the guest changes 64 MiB in
+  1,024 places within its data, as in drbd.py. ``read_mib`` is what each node asks of its disk.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import os
-import random
-import subprocess
+import sys
 import tempfile
 import time
-from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import psutil
 import pytest
+from copy_cost import enter_units_environment, used_s
+from counted_disks import counted_disk, counts, settle
 from figures import median, ratio, show
-from replication_sync import MIB, exported, top_node  # this puts the tests' helpers on the path
 
-# isort: split
+sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
+
 import node_qemu
 import three_nodes
 from guest_copies import OFF, copies, power, recover
-from guests_world import qemu_facts
+from large_disks import at_rest
 from three_nodes import ThreeNodes, running_cluster, until
+from typical_guest import GIB, SECTOR, Layout, Load, TypicalGuest, qemu_img
 
 from kvorum.blocks import nbd
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.jobs.runner import Runner
 
-WORKLOADS = {"sequential": (MIB, 2048, 4), "random": (4096, 100_000, 8), "flushed": (4096, 5000, 1)}
-"""The size and the number of the writes, and how many are under way at once. All overwrite data."""
-
-
-class Guest:
-    """VM 100 with its job."""
-
-    def __init__(self, cluster: ThreeNodes, data_mib: int) -> None:
-        self.cluster, self.data_mib, self.dice = cluster, data_mib, random.Random(1)
-        self.read, send = Counter[str](), nbd._Connection.send
-
-        def counting(connection: nbd._Connection, command: int, at: int, length: int, *rest: bytes) -> None:
-            if command == nbd._READ:
-                self.read["n2" if "/n2/" in str(connection._path) else "n1"] += length
-            send(connection, command, at, length, *rest)
-
-        cluster.patch.setattr(nbd._Connection, "send", counting)
-
-    @property
-    def manager(self) -> GuestManager:
-        """The manager of the guest's node."""
-        return self.cluster[self.cluster.node_of(100)].service(GuestManager)
-
-    @property
-    def image(self) -> Path:
-        """The disk's file."""
-        return self.cluster.image(self.cluster.node_of(100), self.cluster.config(100).disks["scsi0"].volume)
-
-    async def create(self, size_gib: int) -> None:
-        """Make the guest and its replica, and start the guest."""
-        disk = f"local:{size_gib},format=qcow2"
-        await self.cluster.create(100, scsi0=disk, freeze=1, args="-global scsi-hd.share-rw=on")
-        await run(
-            "qemu-img", "create", "-f", "qcow2", "-o", "preallocation=metadata", self.image, f"{size_gib}G"
-        )
-        await run("qemu-img", "bench", "-w", "--pattern=1", "-s", "1M", "-c", self.data_mib, self.image)
-        await self.cluster.replicate(100, "n2")
-        await power(self.cluster, "start")
-
-    async def change(self) -> None:
-        """Write as the guest would."""
-        monitor, byte = self.manager.require_qemu(100).monitor, self.dice.randrange(2, 256)
-        places = [(self.dice.randrange(self.data_mib - mib), mib) for mib in (64, *[1] * 64)]
-        for request in (*(f"write -q -P {byte} {at}M {mib}M" for at, mib in places), "flush"):
-            await monitor.execute("human-monitor-command", {"command-line": f'qemu-io -d scsi0 "{request}"'})
-
-    async def measure(self, mode: str, event: Callable[[], Awaitable[dict[str, float] | None]]) -> None:
-        """Print what an event costs."""
-        await self.change()
-        self.read.clear()
-        before, figures = busy_s(), await event() or {}
-        await self.cluster.run_replication(100)
-        read = {node: round(self.read[node] / MIB, 1) for node in ("n1", "n2")}
-        figures |= {"cpu_s": round(busy_s() - before, 1)} if event == self.foreign_write else {}
-        show("large_disk", mode=mode, event=event.__name__, read_mib=read, **figures)
-
-    async def restart(self) -> dict[str, float]:
-        """Stop the guest, restart its node's daemon, and start the guest."""
-        await power(self.cluster, "stop")
-        await self.cluster["n1"].restart_daemon()
-        await until(lambda: self.cluster["n3"].service(FreshnessReader).of(100)[0].is_marked)
-        began, reader = time.monotonic(), self.cluster["n3"].service(FreshnessReader)
-        await power(self.cluster, "start")
-        await until(lambda: reader.of(100)[0].session or not reader.of(100)[0].sync)
-        return {"protected_s": round(time.monotonic() - began, 1)} if reader.of(100)[0].sync else {}
-
-    async def power_cut(self) -> None:
-        """Cut the node's power, and start the guest there again."""
-        await self.cluster["n1"].kill()
-        await self.cluster["n1"].boot()
-        await power(self.cluster, "start")
-
-    async def foreign_write(self) -> None:
-        """Let another tool write to the stopped guest's disk."""
-        await self.manager.stop(100)
-        os.utime(self.image)
-        await power(self.cluster, "start")
-
-    async def failover(self) -> None:
-        """Recover the guest on the target, where it writes as much again. Then its first node returns."""
-        await self.cluster["n1"].kill()
-        await recover(self.cluster, (await copies(self.cluster, ("replica", "n2"), kind="replica"))[0], **OFF)
-        await self.change()
-        await self.cluster["n1"].boot()
-
-    async def writes(self, name: str, rounds: int) -> None:
-        """Print the seconds of a workload with the log, and without it."""
-        times: dict[bool, list[float]] = {False: [], True: []}
-        tracker, guest = self.manager.starter.tracker, self.manager.require_qemu(100)
-        for has_log in [False, True] * rounds:
-            await (tracker.resume_logs if has_log else tracker.end_logs)(guest)
-            async with exported(self.manager, await top_node(self.manager), "bench", writable=True) as path:
-                began = time.monotonic()
-                await asyncio.to_thread(self._write, path, name)
-                times[has_log].append(time.monotonic() - began)
-        ours, baseline = median(times[True]), median(times[False])
-        show("large_disk", writes=name, seconds=ours, baseline=baseline, ratio=ratio(ours, baseline))
-
-    def _write(self, path: Path, name: str) -> None:
-        size, count, depth = WORKLOADS[name]
-        data, places = os.urandom(size), self.data_mib * MIB // size
-        with nbd.NbdClient(path, "bench", max_writes=depth) as disk:
-            for number in range(count):
-                disk.write_behind(
-                    size * (self.dice.randrange(places) if name == "random" else number % places), data
-                )
-                if depth == 1:
-                    disk.flush()
-            disk.flush()
+MIB, JOB = 1 << 20, "100-0"
+Figures = dict[str, float]
 
 
-def busy_s() -> float:
-    """Returns the processor time that the machine has used."""
-    return (times := psutil.cpu_times()).user + times.system + times.nice
+def writes(count: int, kib: int = 4, depth: int = 32) -> Load:
+    """Returns a load that only writes, as fast as it can."""
+    return Load(depth, pause_ticks=0, count=count, plain_sectors=kib * 1024 // SECTOR)
 
 
-async def run(*words: object) -> None:
-    """Run a program."""
-    await asyncio.to_thread(subprocess.run, [*map(str, words)], check=True, stdout=subprocess.DEVNULL)
+async def started(cluster: ThreeNodes, vmid: int, layout: Layout, kib: int = 4) -> TypicalGuest:
+    """Returns a resting guest that has written to each of its places."""
+    guest = TypicalGuest(cluster, vmid, layout, writes(0))
+    await guest.create(options="format=qcow2,werror=stop")  # so it can come into sync without a restart
+    await guest.start()
+    await guest.work(writes(layout.places, kib))
+    return guest
 
 
-async def main(options: argparse.Namespace) -> None:
-    """Print all figures."""
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder, pytest.MonkeyPatch.context() as patch:
-        node_qemu.use(patch, Path(folder))
-        patch.setattr(three_nodes, "DEADLINE_S", 1800.0)
-        async with running_cluster(Path(folder), await qemu_facts()) as cluster:
-            guest = Guest(cluster, options.data_mib)
-            await guest.create(options.size_gib)
-            if not options.only_writes:
-                for event in (guest.restart, guest.power_cut, guest.foreign_write):
-                    await guest.measure("async", event)
-                await cluster.call("PUT", "/cluster/replication/100-0", {"mode": "sync"})
-                await guest.restart()
-                for event in (guest.restart, guest.power_cut, guest.failover):
-                    await until(lambda: cluster["n3"].service(FreshnessReader).of(100)[0].session)
-                    await guest.measure("sync", event)
-                await cluster.call("PUT", "/cluster/replication/100-0", {"mode": "async"})
-                await cluster.run_replication(100)
-            for name in WORKLOADS:
-                await guest.writes(name, options.rounds)
+def session(cluster: ThreeNodes) -> str:
+    """Returns the session in which VM 100 is in sync, or ""."""
+    return cluster["n3"].service(FreshnessReader).of(100)[0].session
+
+
+async def bring_into_sync(cluster: ThreeNodes) -> None:
+    """Make the job synchronous, and wait until nothing more happens."""
+    await cluster.call("PUT", f"/cluster/replication/{JOB}", {"mode": "sync"})
+    await until(lambda: session(cluster))
+    await run(cluster)
+
+
+async def run(cluster: ThreeNodes) -> None:
+    """Run the job, and wait for the target's clean-up."""
+    await cluster.run_replication(100)
+    await at_rest(cluster)
+
+
+def thread_times() -> Counter[tuple[int, int]]:
+    """Returns the nanoseconds of each thread of this process and its descendants, by process and thread."""
+    own, times = psutil.Process(), Counter[tuple[int, int]]()
+    for process in (own, *own.children(recursive=True)):
+        with contextlib.suppress(OSError):
+            for thread in Path(f"/proc/{process.pid}/task").iterdir():
+                with contextlib.suppress(OSError):
+                    times[process.pid, int(thread.name)] = int((thread / "schedstat").read_text().split()[0])
+    return times
+
+
+async def cost(guest: TypicalGuest, load: Load) -> Figures:
+    """Returns what a load costs."""
+    qemu, system_disk = guest.manager.require_qemu(guest.vmid), guest.cluster["n1"].paths.state
+    (processor,) = await qemu.monitor.execute("query-cpus-fast")
+    qemus = {each.process.pid for each in guest.manager.all_qemus()}
+    settle(system_disk)
+    disk, times = counts(system_disk), thread_times()
+    began = time.thread_time_ns()
+    await guest.work(load)
+    own_ns = time.thread_time_ns() - began
+    disk, times = counts(system_disk) - disk, thread_times() - times
+    times[os.getpid(), os.getpid()] = own_ns  # without the time for reading the counters
+    del times[qemu.process.pid, processor["thread-id"]]
+    each_us = [(pid, ns / 1000 / load.count) for (pid, _), ns in times.items()]
+    return {
+        "qemu_us": sum(us for pid, us in each_us if pid == qemu.process.pid),
+        "others_us": sum(us for pid, us in each_us if pid not in qemus),
+        "ceiling_per_s": 1e6 // max(us for pid, us in each_us if pid != os.getpid()),
+        "system_flushes": disk["flushes"],
+        "system_kib": disk["written"] >> 10,
+    }
+
+
+def show_costs(case: str, rounds: list[Figures], baseline_rounds: list[Figures]) -> None:
+    """Print the median times and the highest counts."""
+
+    def summary(rows: list[Figures]) -> Figures:
+        return {key: (max if "system" in key else median)([row[key] for row in rows]) for key in rows[0]}
+
+    ours, baseline = summary(rounds), summary(baseline_rounds)
+    total = ratio(*(each["qemu_us"] + each["others_us"] for each in (ours, baseline)))
+    ratios = {"qemu_ratio": ratio(ours["qemu_us"], baseline["qemu_us"]), "ratio": total}
+    show("large_disk", case=case, **ours, baseline=baseline, **ratios)
+
+
+@contextlib.asynccontextmanager
+async def reading(case: str) -> AsyncIterator[None]:
+    """Print what the nodes read and send during the block, and their processor time."""
+    read, sent, send = Counter[str](), [0], nbd._Connection.send
+
+    def counting(connection: nbd._Connection, command: int, at: int, length: int, data: bytes = b"") -> None:
+        if command == nbd._READ:
+            read["n2" if "/n2/" in str(connection._path) else "n1"] += length
+        sent.append(len(data))
+        send(connection, command, at, length, data)
+
+    before, began = used_s(), time.monotonic()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(nbd._Connection, "send", counting)
+        yield
+    times = {"cpu_s": round(used_s() - before, 1), "wall_s": round(time.monotonic() - began, 1)}
+    read_mib = {node: round(read[node] / MIB, 1) for node in ("n1", "n2")}
+    show("large_disk", case=case, read_mib=read_mib, sent_mib=round(sum(sent) / MIB, 1), **times)
+
+
+async def scattered(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print the cost of the first writes after a run, and of those during a run."""
+    layout, load = Layout(options.size_gib * GIB, options.places, 30 * GIB), writes(options.places)
+    guest, plain = [await started(cluster, vmid, layout) for vmid in (100, 101)]
+    await cluster.replicate(100, "n2")
+    rounds, runner = defaultdict[str, list[Figures]](list), cluster["n1"].service(Runner)
+    for _ in range(options.rounds):
+        await run(cluster)
+        rounds["between_runs"].append(await cost(guest, load))
+        rounds["baseline"].append(await cost(plain, load))
+    changed_mib, seconds = options.places / 16, 20
+    await cluster.call("PUT", f"/cluster/replication/{JOB}", {"rate": changed_mib / seconds})
+    for _ in range(min(3, options.rounds)):
+        earlier, running = runner.progress(JOB), asyncio.create_task(run(cluster))
+        await until(lambda earlier=earlier: (now := runner.progress(JOB)) is not earlier and now.sent)
+        rounds["during_a_run"].append(await cost(guest, load))
+        assert not running.done(), "the run has ended before the writes"
+        await running
+    for case in ("between_runs", "during_a_run"):
+        show_costs(case, rounds[case], rounds["baseline"])
+
+
+async def trim(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print the cost of the run after a trim, and of one without any change."""
+    guest = await started(cluster, 100, Layout(options.size_gib * GIB, 1024))
+    await cluster.replicate(100, "n2")
+    async with reading("run_without_changes"):
+        await run(cluster)
+    await guest.ask("guest-fstrim")
+    data_disk = cluster["n1"].paths.state / "vz"
+    before = counts(data_disk)
+    async with reading("run_after_trim"):
+        await run(cluster)
+    with_metadata = (counts(data_disk) - before)["read"]
+    show("large_disk", case="run_after_trim", device_read_mib=round(with_metadata / MIB, 1))
+    await guest.assert_equal_replica()
+
+
+async def ceiling(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print the cost of writes in sync."""
+    layout = Layout(options.size_gib * GIB, 128)
+    guest, plain = [await started(cluster, vmid, layout, kib=1024) for vmid in (100, 101)]
+    await cluster.replicate(100, "n2")
+    await bring_into_sync(cluster)
+    before = session(cluster)
+    await guest.work(writes(layout.places, 1024))  # the replica shares these clusters with its restore point
+    loads = {
+        "sync_4_kib_depth_1": writes(options.places, depth=1),
+        "sync_4_kib_depth_32": writes(4 * options.places),
+        "sync_1_mib_depth_4": writes(options.places // 8, 1024, depth=4),
+    }
+    for case, load in loads.items():
+        costs = [await cost(each, load) for each in [guest, plain] * options.rounds]
+        show_costs(case, costs[::2], costs[1::2])
+    assert session(cluster) == before, "the guest has left sync"
+
+
+async def crash(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print the cost of an orderly end, of a power cut and of a failover."""
+    guest = TypicalGuest(
+        cluster, 100, Layout(options.size_gib * GIB, 1024, options.data_mib * MIB), writes(0)
+    )
+    await guest.create(options="format=qcow2,werror=stop")
+    await qemu_img("bench", "-w", "--pattern=1", "-o1M", "-s1M", f"-c{options.data_mib}", guest.image)
+    await guest.start()
+    await cluster.replicate(100, "n2")
+    changes = writes(1024, 64)
+
+    async def restart() -> None:
+        await power(cluster, "stop")
+        await cluster["n1"].restart_daemon()
+
+    async def power_cut() -> None:
+        await cluster["n1"].kill()
+        await cluster["n1"].boot()
+
+    for mode in ("async", "sync"):
+        for event in (restart, power_cut):
+            if mode == "sync":
+                await bring_into_sync(cluster)
+            await guest.work(changes)
+            await event()
+            async with reading(f"{mode}_{event.__name__}"):
+                await guest.start()
+                await run(cluster)
+    await bring_into_sync(cluster)
+    await cluster["n1"].kill()
+    await recover(cluster, (await copies(cluster, ("replica", "n2"), kind="replica"))[0], **OFF)
+    await guest.work(changes)
+    async with reading("sync_failover"):
+        await cluster["n1"].boot()
+        await run(cluster)
+
+
+PARTS = {part.__name__: part for part in (scattered, trim, ceiling, crash)}
+
+
+async def measure(name: str, options: argparse.Namespace) -> None:
+    """Print the figures of one part, on a cluster of its own."""
+    with contextlib.ExitStack() as stack:
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        node_qemu.use(patch, root)
+        patch.setattr(three_nodes, "DEADLINE_S", 900.0)
+        if name != "crash":  # a power cut replaces the node's folder
+            for folder in ("n1/state", "n1/state/vz", "n2/state/vz"):
+                stack.enter_context(counted_disk(root / folder))
+        async with running_cluster(root) as cluster:
+            await PARTS[name](cluster, options)
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--size-gib", type=int, default=500)
-    parser.add_argument("--data-mib", type=int, default=8192)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--only-writes", action="store_true")
-    asyncio.run(main(parser.parse_args()))
+    enter_units_environment()
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--only", choices=PARTS)
+    parser.add_argument("--size-gib", type=int, default=500, help="the disk's size, over 30")
+    parser.add_argument("--data-mib", type=int, default=2048, help="the data on the disk before a crash")
+    parser.add_argument("--places", type=int, default=4096, help="the scattered writes, a power of two")
+    parser.add_argument("--rounds", type=int, default=9)
+    arguments = parser.parse_args()
+    for part in [arguments.only] if arguments.only else PARTS:
+        asyncio.run(measure(part, arguments))
