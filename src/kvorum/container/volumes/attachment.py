@@ -135,9 +135,7 @@ class Attachment:
                 )
                 self._note(entry.key, device=device, sequence=devices.sequence(device))
         volumes = {entry.key: entry.volume for entry in self.record.entries}
-        await self._node.tracker.opened(
-            self.vmid, volumes, self.server, logs=self.record.purpose is Purpose.RUN
-        )
+        await self._node.tracker.opened(self.vmid, volumes, self.server)
 
     async def _connect_direct(self, entry: Entry, opened: OpenVolume) -> str:
         direct_io = await self._node.drives.check(self.vmid, entry.key, disk_of(entry.volume), opened)
