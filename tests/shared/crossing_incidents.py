@@ -20,6 +20,9 @@ from crossing_site import Client, Row, Stuck
 from kvorum.core.errors import KvorumError
 
 _HEADER_BYTES = 64 << 10
+_WRITES = 10
+_UNTIL_RESET_S = 10.0
+"""How long an administrator may try something on a node without a system disk, before its reset."""
 
 
 class Incidents:
@@ -111,6 +114,29 @@ class Incidents:
         await api.until_none(unmoved)
         if has_limit:
             await api.call("PUT", resource, {"delete": "max_replica_age"})
+
+    async def system_disk(self, guest: Guest, rng: random.Random) -> None:
+        """Let a guest write on while its node's system disk is read-only, and perhaps try to stop it.
+
+        The caller must then cut the node, as its watchdog would.
+        """
+        api, judge, vmid = self._api, self._judge, guest.vmid
+        await self._replicas(guest)
+        node = await api.owner(vmid)
+        self._note(f"  the system disk of {node} goes read-only")
+        await self._site.fail_system_disk(node)
+        goal = judge.flushed(vmid) + _WRITES
+
+        async def stalled() -> list[str]:
+            return [f"VM {vmid} does not write without a system disk"] * (judge.flushed(vmid) < goal)
+
+        await api.until_none(stalled)
+        if rng.random() < 0.6:
+            try:
+                await asyncio.wait_for(self.stop(guest), _UNTIL_RESET_S)
+                self._note(f"  VM {vmid} has stopped")
+            except (KvorumError, TimeoutError) as error:
+                self._note(f"  VM {vmid} has not stopped: {error!r}")
 
     async def compare(self, guest: Guest) -> int:
         """Stop a guest, and compare all bytes of its disks with each replica. Returns how many there are."""

@@ -21,6 +21,7 @@ SPARE = 779
 SNAPSHOT = "walk"
 HOURLY = ("hourly0", "hourly1", "hourly2")
 """The names of the snapshots that each round rotates, as a user's script would."""
+_TYPICAL = "iothread=1,discard=on"
 
 
 class Administrator:
@@ -70,10 +71,16 @@ class Administrator:
         contents = (f"0,import-from={site.shared_on_nodes / image}", f"{DISK_BYTES / (1 << 30)}")
         storage = site.disk_storages[guest.storage]
         disks = {
-            key: f"{storage}:{content},format={self._format(format)},cache=writethrough"
+            key: f"{storage}:{content},format={self._format(format)},cache=writethrough,{_TYPICAL}"
             for key, content, format in zip(guest.keys, contents, guest.formats, strict=False)
         }
-        settings = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci", "startup": "down=20", **disks}
+        settings = {
+            "memory": 32,
+            "vga": "none",
+            "scsihw": "virtio-scsi-single",
+            "startup": "down=20",
+            **disks,
+        }
         boot = f"order={';'.join(guest.keys)}"
         await self._api.run("POST", f"/nodes/{node}/qemu", {"vmid": guest.vmid, "boot": boot, **settings})
 
@@ -312,7 +319,8 @@ class Administrator:
             await self._api.run("PUT", f"{vm}/unlink", {"idlist": key, "force": True})
         else:
             disk = f"{self._site.disk_storages[guest.storage]}:0.001,format={self._format('qcow2')}"
-            await self._api.run("POST", f"{vm}/config", {key: disk})
+            options = _TYPICAL if key.startswith("scsi") else "discard=on"
+            await self._api.run("POST", f"{vm}/config", {key: f"{disk},{options}"})
 
     async def _replicate(self, guest: Guest, rng: random.Random) -> None:
         node, id = await self._api.owner(guest.vmid), rng.choice(list(self._first_targets(guest)))

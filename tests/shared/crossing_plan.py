@@ -71,7 +71,7 @@ FAULTS = {
     "shutdown-all": 2, "freeze": 3,
 }  # fmt: skip
 """The weight of each fault."""
-INCIDENTS = ("move-config", "damage", "dying-disk", "keep-replica", "cuts-in-turn", "adopt")
+INCIDENTS = ("move-config", "damage", "dying-disk", "system-disk", "keep-replica", "cuts-in-turn", "adopt")
 """What may happen to a replicated guest between two rounds."""
 _ONLY_REPLICATED = ("replicate", "disable-job", "replace-job")
 

@@ -119,6 +119,10 @@ class Site(ABC):
         """Switch one machine on."""
         raise NotImplementedError
 
+    async def fail_system_disk(self, node: str) -> None:
+        """Make a node's system disk read-only until its next boot. Its storages stay healthy."""
+        raise NotImplementedError
+
     async def partition(self, node: str) -> None:
         """Cut a node off from all other machines."""
         raise NotImplementedError

@@ -579,6 +579,7 @@ class Walk:
             "move-config": self._incidents.move_config,
             "damage": self._incidents.damage,
             "dying-disk": self._incidents.dying_disk,
+            "system-disk": self._fail_system_disk,
             "keep-replica": self._incidents.keep_replica,
             "cuts-in-turn": self._cut_in_turn,
             "adopt": self._adopt,
@@ -609,6 +610,16 @@ class Walk:
         await self._api.until_none(self._absent)
         await self._settle()
         await self._cut_under(guest, rng)
+
+    async def _fail_system_disk(self, guest: Guest, rng: random.Random) -> None:
+        """Fail a system disk, and restart its node. Compare at once, before new writes hide a missed one."""
+        node, jobs = await self._api.owner(guest.vmid), await self._api.jobs()
+        await self._incidents.system_disk(guest, rng)
+        promise, _ = await self._read_outlook("cut", node, [guest.vmid], jobs)
+        await self._fault("cut", node, replace(promise, starts={}), is_brief=rng.random() < 0.5)
+        await self._site.recover()
+        await self._recover(())
+        self._counts["replicas compared"] += await self._incidents.compare(guest)
 
     async def _adopt(self, guest: Guest, rng: random.Random) -> None:
         """Cut one of two nodes and then the other. The first one returns alone, and adopts its history."""

@@ -5,6 +5,7 @@ length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twe
 seed, the guests' disks are on LVM. With every second even seed, the shared disks are in a real Ceph cluster.
 A longer walk has an incident after each round. KVORUM_WALK_INCIDENTS names their kinds, with commas between.
 It also has the synchronous guest, except beside Ceph, which the nodes' QEMU can't use here.
+Each node has a system disk and a data disk that lose unflushed writes (``crossing_disks.py``).
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from typing import Any
 import node_qemu
 import pytest
 from ceph_cluster import Ceph, running_ceph
+from crossing_disks import NodeDisks
 from crossing_plan import GUESTS, INCIDENTS, SYNCHRONOUS
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
@@ -43,6 +45,7 @@ FIRST = int(SEED or 456)
 SEEDS = int(os.environ.get("KVORUM_WALK_SEEDS") or (20 if SOAK and not SEED else 1))
 ROUNDS = int(os.environ.get("KVORUM_WALK_ROUNDS") or (12 if SOAK or SEED else 5))
 WANTED = os.environ.get("KVORUM_WALK_INCIDENTS", ",".join(INCIDENTS) if SOAK or SEED else "").split(",")
+Disks = Mapping[str, NodeDisks]
 
 
 class OneProcess(Site):
@@ -53,8 +56,8 @@ class OneProcess(Site):
     schedule = "*:*:0/15"
     poll_s, operation_s, failover_s, deadline_s = 0.25, 1.0, TIMING.fenced + 1, 4 * DEADLINE_S
 
-    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture) -> None:
-        self._cluster, self._log = cluster, log
+    def __init__(self, cluster: ThreeNodes, disks: Disks, log: pytest.LogCaptureFixture) -> None:
+        self._cluster, self._disks, self._log = cluster, disks, log
         self.shared = self.shared_on_nodes = cluster.root / "shared"
         self.shared.mkdir(exist_ok=True)
 
@@ -93,7 +96,14 @@ class OneProcess(Site):
         return [logging.Formatter().format(record) for record in self._log.records if record.exc_info]
 
     async def cut(self, machine: str) -> None:
-        await self._cluster[machine].kill()
+        node, disks = self._cluster[machine], self._disks[machine]
+        node.halt()
+        disks.lose_power()
+        await node.close()
+        disks.remount()
+
+    async def fail_system_disk(self, node: str) -> None:
+        self._disks[node].system.go_read_only()
 
     async def kill_daemon(self, node: str, daemon: str) -> None:
         await self._cluster[node].restart_daemon()
@@ -116,8 +126,10 @@ class OnLvm(OneProcess):
 
     has_qcow2, incidents = False, OneProcess.incidents - {"damage"}
 
-    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm) -> None:
-        super().__init__(cluster, log)
+    def __init__(
+        self, cluster: ThreeNodes, disks: Disks, log: pytest.LogCaptureFixture, lvm: FakeLvm
+    ) -> None:
+        super().__init__(cluster, disks, log)
         self._lvm, self.disk_storages = lvm, {"local": "thin", "shared": "san"}
 
     def image(self, node: str, volume: str) -> Path:
@@ -139,8 +151,10 @@ class OnLvm(OneProcess):
 class OnCeph(OnLvm):
     """The local disks are in thin pools, and the shared disks in Ceph."""
 
-    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm, ceph: Ceph) -> None:
-        super().__init__(cluster, log, lvm)
+    def __init__(
+        self, cluster: ThreeNodes, disks: Disks, log: pytest.LogCaptureFixture, lvm: FakeLvm, ceph: Ceph
+    ) -> None:
+        super().__init__(cluster, disks, log, lvm)
         self._ceph, self.pool, self.disk_storages = ceph, ceph.new_pool(), {"local": "thin", "shared": "ceph"}
 
     def volumes(self) -> list[tuple[str, str]]:
@@ -159,28 +173,45 @@ def has_sync(ceph: Ceph | None) -> bool:
 
 
 @pytest.fixture
+def root(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    folder = tmp_path_factory.mktemp("c")
+    yield folder
+    shutil.rmtree(folder)
+
+
+@pytest.fixture
+def disks(root: Path) -> Iterator[Disks]:
+    if os.geteuid() != 0:
+        pytest.skip("only root can mount the nodes' disks")
+    disks = {name: NodeDisks(root / name) for name in NAMES}
+    with contextlib.ExitStack() as stack:
+        for each in disks.values():
+            stack.callback(each.unmount)
+            each.mount()
+        yield disks
+
+
+@pytest.fixture
 async def three_nodes(
-    ceph: Ceph | None, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+    ceph: Ceph | None, root: Path, disks: Disks, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[ThreeNodes]:
-    root = tmp_path_factory.mktemp("c")
     if has_sync(ceph):
         node_qemu.use(monkeypatch, root)
     async with running_cluster(root, await qemu_facts()) as cluster:
         yield cluster
-    shutil.rmtree(root)
 
 
 @pytest.mark.timeout(1200 + 120 * ROUNDS)
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 async def test_guests_survive_random_operations_and_faults(
-    ceph: Ceph | None, three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int
+    ceph: Ceph | None, three_nodes: ThreeNodes, disks: Disks, caplog: pytest.LogCaptureFixture, seed: int
 ) -> None:
     caplog.handler.setFormatter(logging.Formatter("%(asctime)s.%(msecs)03d %(message)s", "%T"))
-    site = OneProcess(three_nodes, caplog)
+    site = OneProcess(three_nodes, disks, caplog)
     if seed % 2:
-        site = OnLvm(three_nodes, caplog, await three_nodes.add_lvm())
+        site = OnLvm(three_nodes, disks, caplog, await three_nodes.add_lvm())
     elif ceph is not None:
-        site = OnCeph(three_nodes, caplog, await three_nodes.add_lvm(), ceph)
+        site = OnCeph(three_nodes, disks, caplog, await three_nodes.add_lvm(), ceph)
         place = {"monhost": ceph.address, "pool": site.pool, "keyring": ceph.keyring}
         await three_nodes.call("POST", "/storage", {"type": "rbd", "storage": "ceph", **place})
     site.guests = (*GUESTS, SYNCHRONOUS) if has_sync(ceph) else GUESTS

@@ -66,6 +66,7 @@ class LabSite(Site):
         self.nodes = tuple(name for name in lab.states() if name.startswith("n"))
         self.quorum_device = "p1" if "p1" in lab.states() else ""
         self.incidents = {*INCIDENTS} & {*WANTED} - ({"adopt"} if not self.quorum_device else set())
+        self.incidents -= {"system-disk"}  # a lab node has no system disk of its own
         self._headers: dict[str, str] = {}
         self._logged_in_at = -_LOGIN_S
         self._full: set[str] = set()
