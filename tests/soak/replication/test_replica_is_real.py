@@ -154,7 +154,7 @@ async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeN
 async def test_a_volume_that_another_vm_writes_is_not_up_to_date(three_nodes: ThreeNodes, by: str) -> None:
     cluster, other = three_nodes, "/nodes/n1/qemu/320"
     await cluster.create(100, scsi0=f"local:{8 / 1024},format=qcow2")
-    await cluster.create(320)
+    await cluster.create(320, scsihw="virtio-scsi-pci")
     attach = {"scsi0": cluster.config(100).disks["scsi0"].file}
     await (
         cluster.call("PUT", f"{other}/config", attach)
