@@ -6,7 +6,7 @@
 - ``writing``: the same VMs with such jobs.
 
 All nodes share one ext4. The benchmark starts a lab of its own. ``--in-one-process`` needs no lab, but leaves
-out the store's database and the journal, and counts the files that a node has in /run.
+out the store's database and the journal. The history's save is in the count only with ``--periods 60``.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from figures import show
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
 
-from three_nodes import running_cluster
+from three_nodes import NAMES, running_cluster
 from typical_guest import GIB, Layout, Load
 from typical_hardware import typical
 
@@ -75,8 +75,11 @@ async def in_one_process(root: Path) -> AsyncIterator[Site]:
     async def post(path: str, parameters: Mapping[str, object]) -> None:
         await (cluster.call if path.startswith("/cluster") else cluster.run)("POST", path, parameters)
 
-    async with running_cluster(root) as cluster:
-        yield Site(post, root, str(root))
+    with contextlib.ExitStack() as mounts:
+        for node in NAMES:  # a real node has /run in memory, so it must not count
+            mounts.enter_context(counted_disk(root / node / "run"))
+        async with running_cluster(root) as cluster:
+            yield Site(post, root, str(root))
 
 
 @contextlib.asynccontextmanager
