@@ -15,6 +15,7 @@ from pathlib import Path
 
 import fake_zfs
 import guests_world
+import msgspec
 import psutil
 import pytest
 from child_processes import children_with
@@ -28,6 +29,7 @@ from kvorum.operations.rate import RateLimiter
 from kvorum.operations.vm.change import Changes
 from kvorum.qemu.transport import remote
 from kvorum.replication.transfer import target
+from kvorum.replication.transfer.comparison import Query
 from kvorum.replication.transfer.target import Request
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
@@ -357,7 +359,8 @@ async def test_a_comparison_opens_no_volume_while_another_operation_has_the_repl
 ) -> None:
     await replication.run()
     async with replication.receiver.exclusive("100-0"):
-        comparison = asyncio.create_task(replication.receiver.digests("100-0", KEYS[0], 0, MIB))
+        query = msgspec.json.encode(Query(key=KEYS[0], start=0, end=MIB, blocks=b"\1", secret=bytes(32)))
+        comparison = asyncio.create_task(replication.receiver.block_digests("100-0", query.decode()))
         finished, _ = await asyncio.wait([comparison], timeout=1)
         assert not finished
     assert await comparison

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import random
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -14,7 +13,7 @@ from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.blocks.nbd import Extent
 from kvorum.core.errors import KvorumError
 from kvorum.replication.transfer import comparison
-from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks, old_digests
+from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.replica import Draft, Point, Replica, completed, detoured, undrafted
 
@@ -75,12 +74,6 @@ async def test_the_holes_of_a_large_disk_are_no_work() -> None:
     assert compared.rest == blocks([5, 70_000, 8_000_000])
     assert await found(compared) == blocks([70_000, 8_000_000])
     assert (one.reads, other.reads) == ({*one.blocks}, {*other.blocks})
-
-
-async def test_an_old_source_gets_the_digests_that_it_knows() -> None:
-    parts = [bytes(BLOCK_BYTES), b"\7" * BLOCK_BYTES, bytes(512)]
-    answer = await old_digests(Disk(3 * BLOCK_BYTES + 512, {2: 7}).connect, BLOCK_BYTES, 1 << 20)
-    assert answer == b"".join(hashlib.sha256(part).digest()[:16] for part in parts)
 
 
 @pytest.mark.parametrize("text", ["", "{}", '{"key":"a","start":0,"end":1,"blocks":"","secret":"AA=="}'])

@@ -323,7 +323,7 @@ function JobDialog({
       const changes = {
         ...settings,
         mode: mode === oldMode ? undefined : mode,
-        freeze: freezes === froze ? undefined : freezes,
+        freeze: freezes === froze ? undefined : Number(freezes),
       };
       if (job)
         await withDigest((digest) =>

@@ -15,7 +15,6 @@ from kvorum.cluster.fencing import Fencing
 from kvorum.core import clock
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
-from kvorum.core.features import DISK_STATES
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import result, step
@@ -58,7 +57,6 @@ from kvorum.ha.status.reports import CRM, LRM, TTL_S, crm_reports, daemons_run, 
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.hooks import running as running_hooks
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
@@ -160,10 +158,7 @@ class ManagedGuests(Participant, Fencing):
         return resource.max_replica_age if (resource := self._resource(vmid)) is not None else None
 
     async def end_error(self, vmid: int, who: str) -> None:
-        """End the state ``error`` of a guest that has got other disks. Raises ``KvorumError``.
-
-        Kvorum 0.4 does not know the order. Beside it, the administrator has to disable the resource.
-        """
+        """End the state ``error`` of a guest that has got other disks. Raises ``KvorumError``."""
         store, sid = self._store, self._sid(vmid)
 
         def is_in_error() -> bool:
@@ -176,7 +171,7 @@ class ManagedGuests(Participant, Fencing):
                 await until(lambda: not is_in_error(), on=[store.on_files("ha")], within_s=within_s)
             return not is_in_error()
 
-        if not await has_ended(OWN_END_S) and node_versions(store).all_have(DISK_STATES):
+        if not await has_ended(OWN_END_S):
             await queue_order(store, RecoveredOrder(sid), who=who)
             await has_ended(TTL_S)
 

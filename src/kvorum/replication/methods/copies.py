@@ -17,7 +17,6 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_node
-from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
@@ -55,7 +54,7 @@ from kvorum.replication.copies.survey import DISKS, KeptCopy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store.node_versions import check_peers, node_versions
+from kvorum.store.node_versions import check_peers
 from kvorum.tasks.remote import wait_for_task
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
@@ -171,11 +170,6 @@ async def recover(ctx: Context, p: RecoverParameters) -> Work:
     """
     check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
     if (node := await _node_of(ctx, p, "VM.Replicate")) != ctx.store.node:
-        if not re.fullmatch(COPY_ID, p.copy_id) and not node_versions(ctx.store).has(node, DISK_STATES):
-            raise ReplicationError(
-                f"node '{node}' needs Kvorum {DISK_STATES.since} for this; stop the guest, and name the "
-                f"copy as 'pvesr copies {p.vmid}' lists it"
-            )
         raise HandledBy(node, f"/kvorum/nodes/{node}/copies/{p.vmid}/recover")
     return await _recover(ctx, p)
 

@@ -34,12 +34,6 @@ class ChangeParameters(ReplicaPath):
     change: str = Field(description="What the node does to a volume between two of its states, as JSON.")
 
 
-class DigestsParameters(ReplicaPath):
-    key: str = Field(max_length=20, description="The disk's key in the guest's configuration, such as scsi0.")
-    offset: int = Field(ge=0, description="The start of the range, in bytes.")
-    length: int = Field(ge=1, le=1 << 30, description="The length of the range, in bytes.")
-
-
 class QueryParameters(ReplicaPath):
     query: str = Field(description="A disk of the replica and some of its blocks, as JSON.")
 
@@ -195,12 +189,6 @@ async def change(ctx: Context, p: ChangeParameters) -> dict[str, object] | None:
         raise ReplicationError(f"replication job {p.id}: the request is invalid: {error}") from error
     endpoint = await ctx.service(Receiver).change(p.id, wanted)
     return None if endpoint is None else dict(msgspec.to_builtins(endpoint))
-
-
-@method("POST", f"{_PATH}/digests", permission=NodeOnly(), where=Where.NODE, protected=True)
-async def digests(ctx: Context, p: DigestsParameters) -> str:
-    """Get the digests of the 64 KiB blocks in a range of a replica's disk, in base64."""
-    return await ctx.service(Receiver).digests(p.id, p.key, p.offset, p.length)
 
 
 @method("POST", f"{_PATH}/data-blocks", permission=NodeOnly(), where=Where.NODE, protected=True)

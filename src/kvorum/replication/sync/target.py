@@ -5,8 +5,7 @@ confirmed session ends, their content is *sealed*: it becomes an extra restore p
 change them. So a failover, a catch-up and every other user of a replica only ever deal with restore points.
 
 The storage daemon takes no snapshot of a qcow2 image, because the guest would wait. Overlays take the
-writes while qemu-img does that, and ``settle`` merges them. Kvorum 0.4 knows neither overlays nor owed
-restore points, so both are used only after ``legacy.is_over``.
+writes while qemu-img does that, and ``settle`` merges them.
 
 ``Receiver`` calls all this, and holds the replica's lock meanwhile.
 """
@@ -123,9 +122,7 @@ class SessionHost:
 
     def can_capture(self, job: str, session: str) -> bool:
         """Returns whether a restore point is possible within a session."""
-        return self.serves(job, session) and (
-            self.attached()[job].server.has_overlays or not legacy.is_over(self._store)
-        )
+        return self.serves(job, session) and self.attached()[job].server.has_overlays
 
     def serves(self, job: str, session: str) -> bool:
         """Returns whether the guest can write to the replica in this session."""
@@ -169,7 +166,7 @@ class SessionHost:
                 secure=secure,
                 key=key,
                 inactive=inactive,
-                overlays=await self._overlays(job).create(images if legacy.is_over(self._store) else {}),
+                overlays=await self._overlays(job).create(images),
             )
             self.attached()[job] = _Hosted(server, volumes, is_settled=True)
             stack.pop_all()
@@ -190,10 +187,7 @@ class SessionHost:
         hosted = self._serving(replica.job, session)
         server = hosted.server
         self._replicas.note_untidy(replica.job)
-        if server.has_overlays:
-            await self._cover(replica.job, hosted)
-        else:
-            await server.snapshot(name)
+        await self._cover(replica.job, hosted)
         await server.flush(use.source for use in hosted.volumes.values())
         for key in sorted({*server.endpoint.disks} - server.keys):
             await self._volumes.snapshot(replica.volumes[key][0], name)
@@ -240,7 +234,7 @@ class SessionHost:
 
     async def tidy(self, job: str, session: str) -> None:
         """Remove what an interrupted run has left in a replica, if that is possible within its session."""
-        if not (self.serves(job, session) and self.attached()[job].server.has_overlays):
+        if not self.can_capture(job, session):
             return
         try:
             await self.release_images(job)
@@ -436,10 +430,7 @@ class _SessionVolumes(OpenVolumes):
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
         await self._host.release_images(self._replica.job)
         for key in sorted(self._own & {*keys}):
-            if key in (server := self._hosted.server).keys and not server.has_overlays:
-                await server.delete_snapshot([key], name)
-            else:
-                await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
+            await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
         if self._others is not None and (rest := {*keys} - self._own):
             await self._others.delete_snapshot(rest, name)
 

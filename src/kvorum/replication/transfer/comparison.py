@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import hashlib
 import itertools
 import secrets
 import time
@@ -55,11 +54,11 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
     """The offset at which the disk counts as ended."""
     blocks: bytes
     """A ``BlockSet.bitmap``."""
-    secret: bytes = b""
-    """The key of the digests. Without one, they are SHA-256, as in Kvorum 0.4."""
+    secret: bytes
+    """The key of the digests."""
 
     def __post_init__(self) -> None:
-        if len(self.blocks) * 8 > _WINDOW_BLOCKS or len(self.secret) not in (0, 32):
+        if len(self.blocks) * 8 > _WINDOW_BLOCKS or len(self.secret) != 32:
             raise ValueError("it names too many blocks, or its key has the wrong length")
 
     def extents(self, size: int) -> list[Extent]:
@@ -106,7 +105,7 @@ class LocalSide:
             )
 
     def _digests(self, query: Query) -> bytes:
-        digest, found = partial(_digest, query.secret), list[bytes]()
+        digest, found = partial(Poly1305.generate_tag, query.secret), list[bytes]()
         with self._connect() as disk:
             for data in disk.read_chunks(query.extents(disk.size)):
                 view = memoryview(data)
@@ -198,18 +197,6 @@ class Comparison:
         return Query(key=self._key, start=start, end=self._size, blocks=blocks.bitmap(), secret=self._secret)
 
 
-async def old_digests(connect: Callable[[], NbdClient], offset: int, length: int) -> bytes:
-    """Returns the digests of all blocks in a range, as Kvorum 0.4 asks for them."""
-
-    def size() -> int:
-        with connect() as disk:
-            return disk.size
-
-    side = LocalSide(connect, None)
-    query = Query(key="", start=offset, end=await own_thread(size), blocks=all_blocks(length).bitmap())
-    return b"".join((await _with_holes(query, side, await side.data(query))).values())
-
-
 async def allocation(storages: Storages, volume: VolumeId) -> BlockSet | None:
     """Returns the blocks that a volume has now, if its storage knows holes that QEMU can't see."""
     ranges = await GuestDisks.of(storages.of(volume)).data_ranges(volume)
@@ -249,9 +236,11 @@ def packed_within(blocks: BlockSet, characters: int) -> str:
 
 async def _with_holes(query: Query, side: Side, data: BlockSet) -> dict[int, bytes]:
     """Returns the digest of each block by its offset. Only the blocks in ``data`` are read."""
-    of_hole = _digest(query.secret, bytes(BLOCK_BYTES))
+    of_hole = Poly1305.generate_tag(query.secret, bytes(BLOCK_BYTES))
     digests = {
-        at: of_hole if at + BLOCK_BYTES <= query.end else _digest(query.secret, bytes(query.end - at))
+        at: of_hole
+        if at + BLOCK_BYTES <= query.end
+        else Poly1305.generate_tag(query.secret, bytes(query.end - at))
         for at in _offsets(query)
     }
     read = msgspec.structs.replace(query, blocks=(BlockSet.from_bitmap(query.blocks) & data).bitmap())
@@ -259,10 +248,6 @@ async def _with_holes(query: Query, side: Side, data: BlockSet) -> dict[int, byt
     for at, index in zip(_offsets(read), itertools.count(0, DIGEST_BYTES)):
         digests[at] = answer[index : index + DIGEST_BYTES]
     return digests
-
-
-def _digest(secret: bytes, block: bytes | memoryview) -> bytes:
-    return Poly1305.generate_tag(secret, block) if secret else hashlib.sha256(block).digest()[:DIGEST_BYTES]
 
 
 def _encode(query: Query) -> str:

@@ -39,16 +39,12 @@ class Reading:
         if nodes := {key: storage_daemon.node(source) for key, source in sources.items()}:
             await serve_locally(self._stack, self._socket, nodes)
 
-    def connect(self, key: str) -> NbdClient:
-        """Connect to a disk of ``serve``. This call blocks."""
-        return NbdClient(self._socket, key, read_bytes=READ_BYTES)
-
     async def side(self, replica: Replica, key: str, session: session_nodes.Endpoint | None) -> LocalSide:
         """Returns a disk. One that is in sync is read through its session. Raises ``KvorumError``."""
         if key in self._sides:
             return self._sides[key]
         if key in self._sources:
-            connect = partial(self.connect, key)
+            connect = partial(NbdClient, self._socket, key, read_bytes=READ_BYTES)
         elif session is not None and key in session.disks:
             server = Endpoint(address=session.address, port=session.port, key=session.key)
             connection = connect_nbd(

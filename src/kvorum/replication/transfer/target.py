@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import functools
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
@@ -30,14 +29,14 @@ from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
-from kvorum.replication.copies import legacy, primary
+from kvorum.replication.copies import primary
 from kvorum.replication.copies.record import Record, Role
 from kvorum.replication.copies.states import State
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.sync.obstacles import session_keys
 from kvorum.replication.sync.reserve import watch_reserve
 from kvorum.replication.sync.target import SessionHost
-from kvorum.replication.transfer.comparison import LocalSide, old_digests, parse_query
+from kvorum.replication.transfer.comparison import LocalSide, parse_query
 from kvorum.replication.transfer.disk_names import DiskNames
 from kvorum.replication.transfer.messages import NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.reading import Reading
@@ -426,12 +425,6 @@ class Receiver:
         side = await self._side(job, (parsed := parse_query(query)).key)
         return base64.b64encode(await side.digests(parsed)).decode()
 
-    async def digests(self, job: str, key: str, offset: int, length: int) -> str:
-        """Answers a source with Kvorum 0.4, like ``block_digests``."""
-        async with self.locks[job]:
-            connect = functools.partial((await self._reading(job)).connect, key)
-        return base64.b64encode(await old_digests(connect, offset, length)).decode()
-
     async def _side(self, job: str, key: str) -> LocalSide:
         async with self.locks[job]:
             reading, hosted = await self._reading(job), self.sessions.attached().get(job)
@@ -549,8 +542,7 @@ class Receiver:
                 if is_frequent and not (request.session or request.is_awaited):
                     # Runs are frequent, so one storage daemon is cheaper than a process for each snapshot.
                     await self._open(job)
-            may_defer = request.is_awaited and legacy.is_over(self._store)
-            if defers := may_defer and await self.is_large(await self.replica(job)):
+            if defers := request.is_awaited and await self.is_large(await self.replica(job)):
                 await self.stop_serving(job)
             configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""

@@ -40,7 +40,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     endpoint: Endpoint
     qcow2: frozenset[str]
     overlays: storage_daemon.Nodes = {}
-    """The options of each image's overlay. There are none while a node has Kvorum 0.4."""
+    """The options of each image's overlay. There are none in a session that began beside Kvorum 0.4."""
 
 
 class ReplicaServer:
@@ -127,10 +127,6 @@ class ReplicaServer:
     async def graph(self) -> OverlayGraph:
         """Returns the block graph of the qcow2 images. Raises ``QmpError``."""
         return OverlayGraph(await self._connected(), self._record.overlays)
-
-    async def snapshot(self, name: str) -> None:
-        """Take a snapshot of all of ``self.keys``. All requests wait meanwhile. Raises ``QmpError``."""
-        await self._execute(storage_daemon.take_snapshot(self.keys, name))
 
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
         """Delete a snapshot of some of ``self.keys``. All requests wait meanwhile. Raises ``QmpError``."""
