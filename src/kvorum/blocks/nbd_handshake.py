@@ -61,6 +61,13 @@ def open_export(
     raise Refused(f"the NBD server did not report the size of disk '{export}'")
 
 
+def decline(connection: socket.socket) -> None:
+    """Wait for the server's greeting, and end the handshake without an export."""
+    receive_exactly(connection, len(_GREETING) + 2)
+    connection.sendall(struct.pack(">I", _FIXED_WITHOUT_ZEROES) + _OPTION.pack(_OPTION_MAGIC, _ABORT, 0))
+    connection.recv(_REPLY.size)  # a server may also close without a reply
+
+
 def offer_exports(connection: socket.socket, sizes: Mapping[str, int], flags: int) -> tuple[str, bool]:
     """Returns the export that a client has chosen, and whether the client wants structured replies."""
 
