@@ -136,8 +136,6 @@ class Offer(msgspec.Struct, frozen=True):
     """
     mappings: Mapping[str, Mapped] | None = None
     """The state of each mapping that has an entry for the node, by its id, such as ``pci/gpu``."""
-    has_layouts: bool = False
-    """Only Kvorum 0.4 reads this. It sends no container and no ``machine.layout`` to a node without it."""
     newest_machine: str = ""
     """QEMU's newest machine type, such as ``pc-i440fx-10.0``."""
     cpu_models: Mapping[str, str] | None = None

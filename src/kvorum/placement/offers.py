@@ -59,7 +59,7 @@ def own(starter: QemuStarter) -> Offer:
     """Returns this node's offer, without its files and mappings."""
     facts = starter.facts
     return Offer(
-        facts.accelerator, facts.reason, facts.processor, starter.resources.bridges(), has_layouts=True,
+        facts.accelerator, facts.reason, facts.processor, starter.resources.bridges(),
         newest_machine=facts.machines.get("pc", ""), cpu_models=starter.cpu_models(),
         qemu_version=facts.version, machines=facts.machines, machine_types=facts.machine_types,
         has_spice=facts.has_spice, bridge_states=starter.resources.bridge_states(),

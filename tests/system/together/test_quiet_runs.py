@@ -12,10 +12,12 @@ from three_nodes import ThreeNodes, until
 from typical_guest import TypicalGuest, qemu_img
 
 from kvorum.core.ids import VolumeId
+from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import JobLog, Runner
 from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages
 
 JOB = "/cluster/replication/100-0"
 
@@ -138,3 +140,26 @@ async def test_differences_in_sync_name_their_harmless_cause_and_keep_one_copy(w
         assert "harmless" in log and "are mended" in log
     await copies(cluster, ("last-state", "n2"), kind="last-state")
     assert not await world.differences()
+
+
+async def test_a_difference_that_another_job_finds_has_the_synchronous_replica_compared(world):
+    disk = Disk(cluster := world.cluster)
+    await disk.create("raw", mode="sync")
+    await cluster.replicate(100, "n3", 1)
+    await until(lambda: world.state.session)
+    with disk.image.open("r+b") as file:
+        file.write(b"another tool")
+    await cluster.run("POST", "/kvorum/nodes/n1/replication/100-1/verify")
+    await cluster.run_replication(100)
+    assert not await world.differences()
+
+
+async def test_a_reader_never_gets_the_holes_of_a_volume_that_was_entered_by_hand(three_nodes):
+    cluster, node = three_nodes, three_nodes["n1"]
+    await cluster.add_lvm()
+    await cluster.create(100, scsi0="thin:0.01", scsi1="thin:0.01", start=1)
+    path = "nodes/n1/qemu-server/100.conf"
+    await cluster.store.write(path, cluster.store.read(path).text.replace("disk-0", "disk-1"))
+    async with node.service(PointsInTime).take(100, "a test", JobLog()) as point:
+        found = [await point.disks[key].allocation(node.service(Storages)) for key in ("scsi0", "scsi1")]
+    assert [blocks is None for blocks in found] == [True, False]

@@ -23,7 +23,6 @@ from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
-from kvorum.blocks.block_set import BlockSet
 from kvorum.blocks.nbd import NbdError
 from kvorum.container.inside import archives, backups
 from kvorum.container.volumes.views import Export, View, Views
@@ -33,7 +32,7 @@ from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS, render_size
+from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig, Mount
@@ -44,7 +43,6 @@ from kvorum.operations.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import StorageError, Storages, identities, prune
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.roles.backups import reclaim
-from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need
 
 log = logging.getLogger(__name__)
@@ -273,17 +271,12 @@ class GuestBackups:
                 export=disk.export,
                 bitmap=disk.bitmap,
                 by_blocks=disk.by_blocks,
-                allocated=await self._allocated(point, key),
+                allocated=None
+                if (blocks := await disk.allocation(self._storages)) is None
+                else blocks.pack(),
             )
             for key, disk in point.disks.items()
         ]
-
-    async def _allocated(self, point: PointInTime, key: str) -> str | None:
-        volume = point.config.disks[key].volume
-        if volume is None or key in STATE_DISKS or point.disks[key].is_snapshot:
-            return None  # the point may have a copy or a snapshot of the volume
-        ranges = await GuestDisks.of(self._storages.of(volume)).data_ranges(volume)
-        return None if ranges is None else await asyncio.to_thread(lambda: BlockSet.of(ranges).pack())
 
     def _config_text(self, config: GuestConfig, devices: dict[str, str]) -> str:
         """Returns the configuration, with a ``qmdump#map`` comment for each disk in the archive.

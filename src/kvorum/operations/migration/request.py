@@ -115,8 +115,6 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the target frees the disks' names for their copies. It is set if all nodes know disk ids."""
     seeds: Seeds = {}
     """The restore points that the copies of small disks get as snapshots."""
-    skips_zeroes: bool = True
-    """Tells a target with Kvorum 0.4 that the source keeps every thin copy thin."""
     bitmap: str = ""
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
     turn: Endpoint | None = None

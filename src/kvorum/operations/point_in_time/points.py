@@ -24,6 +24,7 @@ from kvorum.core import clock, durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, GuestLocked, QmpLost
 from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
@@ -80,8 +81,8 @@ class PointDisk:
     """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
     suffix: str = ""
     """Tells the export from that of the other reader."""
-    is_snapshot: bool = False
-    """Whether the disk is a storage's snapshot, so that the volume may meanwhile lose blocks by a trim."""
+    volume: VolumeId | None = None
+    """The volume itself, unless the disk is a snapshot or a copy. It gets no trims during the point."""
 
     @property
     def export(self) -> str:
@@ -101,6 +102,12 @@ class PointDisk:
     def bitmap(self) -> str:
         """The NBD metadata context of the disk's dirty bitmap; empty unless the read is ``incremental``."""
         return f"qemu:dirty-bitmap:{self.record}" if self.record else ""
+
+    async def allocation(self, storages: Storages) -> BlockSet | None:
+        """Like the function ``allocation``, for the disk at its point in time."""
+        return (
+            await allocation(storages, self.volume) if self.volume and self.key not in STATE_DISKS else None
+        )
 
     def open(self, *, recorded: bool = True) -> NbdClient:
         """Connect to the disk. Several readers may do so at once. This call blocks. Raises ``NbdError``.
@@ -323,9 +330,16 @@ class PointsInTime(Participant):
 
         Raises ``GuestError``.
         """
-        await self.tracker.edit(vmid, lambda record: record.without_reader(tracker))
         guest = self._manager.running(vmid)
-        if guest is not None and not guest.hang and (host := await disk_host(self._manager, vmid)):
+        host = await disk_host(self._manager, vmid) if guest is not None and not guest.hang else None
+        await self.tracker.edit(vmid, lambda record: record.without_reader(tracker), host)
+        if host is not None:
+            await running.forget(host.monitor, list(host.drives), tracker)
+
+    async def distrust(self, vmid: int, tracker: str) -> None:
+        """Make a reader's next point in time a full one. Raises ``GuestError``, also if QEMU hangs."""
+        await self.tracker.edit(vmid, lambda record: record.each(lambda track: track.losing({tracker})))
+        if host := await disk_host(self._manager, vmid):
             await running.forget(host.monitor, list(host.drives), tracker)
 
     def expect_stale_nodes(self, vmids: Iterable[int]) -> None:
@@ -465,12 +479,9 @@ class PointsInTime(Participant):
                 nodes[f"changes-{key}"] = storage_daemon.node(Source(image, "qcow2"))
                 bitmaps[key] = f"changes-{key}", bitmap
         await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes, bitmaps=bitmaps))
-        active.point.disks.update(
-            {
-                key: PointDisk(key, path, bitmap if key in bitmaps else "", is_snapshot=bool(snapshot))
-                for key in disks
-            }
-        )
+        for key, disk in disks.items():
+            volume = None if snapshot else disk.volume
+            active.point.disks[key] = PointDisk(key, path, bitmap if key in bitmaps else "", volume=volume)
 
     async def _base_bitmaps(
         self, active: _ActivePoint, host: DiskHost, keys: Sequence[str]
@@ -521,8 +532,9 @@ class PointsInTime(Participant):
             await running.export(host, active.layer, {key: key + suffix for key in served}, bitmaps)
             for key in served:
                 point.disks[key] = PointDisk(
-                    key, server.address, bitmaps.get(key, ""), running.mixes_blocks(host), suffix
-                )
+                    key, server.address, bitmaps.get(key, ""), running.mixes_blocks(host), suffix,
+                    disks[key].volume,
+                )  # fmt: skip
         if direct:
             await self._serve(active, {key: disks[key] for key in direct}, name)
         if direct and active.layer == running.REPLICATION:
@@ -563,8 +575,9 @@ class PointsInTime(Participant):
         suffix = ".2" if exported and not exported[0].suffix else ""
         await running.export(guest, active.layer, {key: key + suffix for key in disks}, base_bitmaps)
         path, by_blocks = self._manager.starter.files.path(point.vmid, SOCKET), running.mixes_blocks(guest)
-        for key in disks:
-            point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix)
+        for key, disk in disks.items():  # after an edit by hand, QEMU may have another volume
+            volume = disk.volume if guest.drives.get(key) == disk.file else None
+            point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix, volume)
 
     async def _scratch_folders(
         self, active: _ActivePoint, disks: Mapping[str, Disk], task_log: TaskLog
@@ -659,6 +672,12 @@ class PointsInTime(Participant):
             return failure.unreadable(error, noun)
         age_s = time.monotonic() - active.began
         return await asyncio.to_thread(failure.not_preserved, active.scratch_descriptors(), age_s, noun)
+
+
+async def allocation(storages: Storages, volume: VolumeId) -> BlockSet | None:
+    """Returns the blocks that a volume has now, if its storage knows holes that QEMU can't see."""
+    ranges = await GuestDisks.of(storages.of(volume)).data_ranges(volume)
+    return None if ranges is None else await asyncio.to_thread(BlockSet.of, ranges)
 
 
 def _samples(disk: PointDisk, changed: BlockSet) -> dict[int, str]:

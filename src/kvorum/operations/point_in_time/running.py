@@ -34,6 +34,7 @@ from kvorum.core.guest_errors import GuestError, QmpRefused
 from kvorum.operations.point_in_time.scratch import Files
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes, nbd_server
+from kvorum.qemu.block_nodes import LOG_FILTER, LOG_VIEW
 from kvorum.qemu.dirty_bitmaps import adding, recording
 from kvorum.qemu.disk_host import Command, DiskHost
 from kvorum.qemu.disks import fd_set
@@ -50,8 +51,6 @@ which Linux aborts a request to a SCSI or SATA disk.
 _UNCONNECTED = b"01"
 """The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
-_LOG_FILTER, _LOG_VIEW = "log-filter-", "log-view-"
-"""The block nodes of a write-intent log, in a QEMU that Kvorum 0.5 has replicated. They end with the key."""
 
 
 class Layer(NamedTuple):
@@ -233,11 +232,11 @@ async def end(guest: DiskHost, layers: Collection[Layer], server: Path) -> None:
             await _end_exports(guest, layer, nodes, server)
             await _remove_nodes(guest, layer, nodes)
             nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
-    if logs := [name for name in nodes if name.startswith(_LOG_FILTER)]:
+    if logs := [name for name in nodes if name.startswith(LOG_FILTER)]:
         keys = [name.rpartition("-")[2] for name in await guest.used_nodes() if name in logs]
         bypasses = [guest.using(key, block_nodes.base_node(nodes, key)) for key in keys]
         # The views go first, because a filter with a parent shares its child with no other writer.
-        views, filters = _delete_commands(nodes, _LOG_VIEW), _delete_commands(nodes, _LOG_FILTER)
+        views, filters = _delete_commands(nodes, LOG_VIEW), _delete_commands(nodes, LOG_FILTER)
         await _execute(guest.monitor, [*views, *bypasses, *filters])
 
 
@@ -332,7 +331,7 @@ def _delete_commands(nodes: Collection[str], prefix: str) -> list[Command]:
 
 def _base_node(nodes: Collection[str], key: str) -> str:
     """Returns the block node on which the lowest filter lies: the disk's log, its switch, or the disk."""
-    logs = (name for name in nodes if name.startswith(_LOG_FILTER) and name.endswith(f"-{key}"))
+    logs = (name for name in nodes if name.startswith(LOG_FILTER) and name.endswith(f"-{key}"))
     return next(logs, "") or block_nodes.base_node(nodes, key)
 
 

@@ -172,6 +172,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         disks = {key: track.without_reader(reader) for key, track in self.disks.items()}
         return replace(self, disks=disks, known={k: v for k, v in self.known.items() if k != reader})
 
+    def each(self, change: Callable[[Track], Track]) -> Record:
+        """Returns the record after a change of all its tracks."""
+        return replace(self, disks={key: change(track) for key, track in self.disks.items()})
+
     def only(self, is_wanted: Callable[[str, str], bool]) -> Record:
         """Returns the record with some of its disks. ``is_wanted`` gets each key and volume."""
         return replace(self, disks={key: t for key, t in self.disks.items() if is_wanted(key, t.volume)})

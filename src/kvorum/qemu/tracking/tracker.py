@@ -59,10 +59,10 @@ class Tracker:
             self._records.setdefault(vmid, await asyncio.to_thread(_read, self._folder / str(vmid) / _RECORD))
         return self._records[vmid]
 
-    async def edit(self, vmid: int, change: Callable[[Record], Record]) -> None:
-        """Change a guest's record."""
+    async def edit(self, vmid: int, change: Callable[[Record], Record], host: DiskHost | None = None) -> None:
+        """Change a guest's record. The guest's ``host`` then loses the bitmaps that nothing needs."""
         async with self._locks[vmid]:
-            await self._save(vmid, change(await self.record(vmid)))
+            await self._save(vmid, change(await self.record(vmid)), host)
 
     async def void(self, vmid: int) -> None:
         """Give up all bases, before something writes to the disks untracked."""
@@ -159,7 +159,7 @@ class Tracker:
         def noted(track: Track) -> Track:
             return replace(track, modified_ns=times.get(track.period, track.modified_ns))
 
-        await self.edit(vmid, lambda r: replace(r, disks={key: noted(each) for key, each in r.disks.items()}))
+        await self.edit(vmid, lambda r: r.each(noted))
 
     # Stopped guests
 
@@ -280,9 +280,7 @@ class Tracker:
 
     async def before_snapshot(self, vmid: int, name: str) -> None:
         """Begin the base for a rollback to a snapshot."""
-        await self.edit(
-            vmid, lambda r: replace(r, disks={k: t.with_snapshot(name) for k, t in r.disks.items()})
-        )
+        await self.edit(vmid, lambda record: record.each(lambda track: track.with_snapshot(name)))
 
     # Files
 
@@ -351,7 +349,7 @@ def _read(path: Path) -> Record:
                 BlockSet.unpack(changes.packed)
     except (OSError, ValueError, msgspec.MsgspecError):
         return Record()
-    return replace(record, disks={key: track.without_estimates() for key, track in record.disks.items()})
+    return record.each(Track.without_estimates)
 
 
 def _write(folder: Path, record: Record) -> None:

@@ -21,7 +21,7 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC
 from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import FILE, Job, jobs
+from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.schedule import FIRST_RETRY_S
@@ -212,6 +212,8 @@ class Verifier:
                 await self._sessions.spare_replica(job)
                 if job.is_sync:
                     await self._sessions.leave(job.vmid, "its replica is being mended")
+                elif (other := sync_job(self._store, job.vmid)) is not None:  # a run in sync compares nothing
+                    await self._sessions.distrust(other)
                 if copy := await self._sender.call(job, "keep"):
                     warn(f"the replica's former state stays as the copy '{copy}'; check both nodes' storages")
                 elif job.is_sync:

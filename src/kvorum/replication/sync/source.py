@@ -35,6 +35,7 @@ from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes
 from kvorum.qemu.guest import RunningGuest
 from kvorum.replication.copies import primary
+from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.sync import obstacles, reports, starts
@@ -61,6 +62,7 @@ TIMES_S = 15.0
 PAUSE_S = 10.0
 """How long a guest may be paused for a restore point of several disks."""
 EFI = "efidisk0"
+_UNSURE = "its replica must be compared"
 
 
 @dataclass(slots=True)
@@ -268,8 +270,8 @@ class Sessions(Participant):
         await self.spare_replica(job)
         if self._is_recorded(job):
             self._check_not_turning(job.vmid)
-            await self.leave(job.vmid, "its replica must be compared")
-        await self._points.forget(job.vmid, bitmap_prefix(job.id))
+            await self.leave(job.vmid, _UNSURE)
+        await self._points.distrust(job.vmid, bitmap_prefix(job.id))
 
     async def spare_replica(self, job: Job) -> None:
         """Raise ``ReplicationError`` if a run could spoil the failover away from a failed local disk.
@@ -536,7 +538,8 @@ class Sessions(Participant):
         if session.is_in_sync and session.recorded() != session.id:
             return "its replica was needed for something else"
         if session.is_in_sync or session.is_joining:
-            return self._why_not(sync_job(self._store, session.vmid))
+            job = sync_job(self._store, session.vmid)
+            return _UNSURE if job and verified.read(self._store, job).may_rest_on_log else self._why_not(job)
         if not session.is_alone or (session.recorded() and self._owns(session.vmid)):
             return session.reason or "its last session was interrupted"
         return ""

@@ -28,10 +28,7 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.blocks.copier import own_thread
 from kvorum.blocks.nbd import Extent, NbdClient
-from kvorum.core.ids import VolumeId
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.storage import Storages
-from kvorum.storage.roles.disks import GuestDisks
 
 DIGEST_BYTES = 16
 WINDOW_BYTES = 4 << 30
@@ -195,12 +192,6 @@ class Comparison:
 
     def _query(self, start: int, blocks: BlockSet) -> Query:
         return Query(key=self._key, start=start, end=self._size, blocks=blocks.bitmap(), secret=self._secret)
-
-
-async def allocation(storages: Storages, volume: VolumeId) -> BlockSet | None:
-    """Returns the blocks that a volume has now, if its storage knows holes that QEMU can't see."""
-    ranges = await GuestDisks.of(storages.of(volume)).data_ranges(volume)
-    return None if ranges is None else await asyncio.to_thread(BlockSet.of, ranges)
 
 
 def parse_query(text: str) -> Query:

@@ -11,10 +11,11 @@ from kvorum.blocks import storage_daemon
 from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
+from kvorum.operations.point_in_time.points import allocation
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.remote import connect_nbd
 from kvorum.qemu.transport.serving import Endpoint, serve_locally
-from kvorum.replication.transfer.comparison import LocalSide, allocation
+from kvorum.replication.transfer.comparison import LocalSide
 from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Source, Storages

@@ -8,7 +8,7 @@ import secrets
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
@@ -48,7 +48,6 @@ from kvorum.replication.transfer.comparison import (
     LocalSide,
     RemoteSide,
     all_blocks,
-    allocation,
     blocks_of,
     extents_of,
 )
@@ -353,7 +352,7 @@ class Sender:
             if key not in ready.fresh:
                 remainders[key] = await self._remainder(job, point, ready, base, key, size)
                 continue
-            allocated = await self._allocation(point.disks[key], _volume(point, key))
+            allocated = await point.disks[key].allocation(self._storages)
             extents[key] = (
                 await _all_data(point.disks[key]) if allocated is None else extents_of(allocated, size)
             )
@@ -362,7 +361,9 @@ class Sender:
                 del remainders[key]  # a later run would fill the volume with the disk's zeroes
                 progress.can_resume = False
         progress.remainders = remainders
-        await self._compare(job, [each.comparison for each in remainders.values() if each.comparison])
+        comparisons = [each.comparison for each in remainders.values() if each.comparison]
+        is_awaited = self._is_awaited(job.vmid) or point.config.lock == LOCK  # the guest is off meanwhile
+        await self._compare(job, comparisons, may_rest=not is_awaited)
         for key, size in sizes.items():
             disk = point.disks[key]
             if key not in ready.fresh:
@@ -390,7 +391,7 @@ class Sender:
             suspects, unsent = drafted or (suspects, unsent)
             unsent |= await asyncio.to_thread(blocks_of, changes)
             suspects = (suspects | self._suspected.get(job.id, {}).get(key, BlockSet())) - unsent
-        return Remainder(unsent, await self.comparison(job, point, key, size, suspects) if suspects else None)
+        return Remainder(unsent, await self.comparison(job, disk, size, suspects) if suspects else None)
 
     def _snapshots(self, point: PointInTime) -> Snapshots:
         shared = read_shared_storages(self._manager.store)
@@ -457,7 +458,7 @@ class Sender:
             for each in changes
             if each.offset < size
         ]
-        return await self._with_holes(job, replace(disk, is_snapshot=True), size, volume, within)
+        return await self._with_holes(job, disk, size, volume, within)
 
     async def _with_holes(
         self, job: Job, disk: PointDisk, size: int, volume: VolumeId, changes: list[Extent]
@@ -466,12 +467,11 @@ class Sender:
         long = blocks_of(each for each in changes if each.length >= MIB)
         if long.size_bytes < TRIM_BYTES:
             return changes
-        wanted, allocated = blocks_of(changes), await self._allocation(disk, volume)
+        wanted, allocated = blocks_of(changes), await disk.allocation(self._storages)
         holes = long - (await own_thread(partial(_data_in, disk, long)) if allocated is None else allocated)
         if self._storages.of(volume).capabilities.zeroes_take_space:  # so only zero what has data there
             trims = long if allocated is None else holes
-            await self._compare(job, [comparison := self._comparison(job, disk, size, trims, allocated)])
-            wanted = (wanted - trims) | comparison.found
+            wanted = (wanted - trims) | blocks_of(await self.differences(job, disk, size, trims))
         zeroes = [each._replace(data=False) for each in extents_of(wanted & holes, size)]
         return sorted([*extents_of(wanted - holes, size), *zeroes])
 
@@ -482,33 +482,17 @@ class Sender:
 
         If ``suspects`` are given, neither node reads other blocks. Raises ``KvorumError``.
         """
-        comparison = self._comparison(
-            job, disk, size, all_blocks(size) if suspects is None else suspects, None
-        )
-        await self._compare(job, [comparison])
+        suspects = all_blocks(size) if suspects is None else suspects
+        comparison = await self.comparison(job, disk, size, suspects)
+        await self._compare(job, [comparison], may_rest=False)
         return extents_of(comparison.found, size)
 
-    async def comparison(
-        self, job: Job, point: PointInTime, key: str, size: int, suspects: BlockSet
-    ) -> Comparison:
-        """Returns a comparison of one of a point's disks with its replica, which has not begun."""
-        allocated = await self._allocation(point.disks[key], _volume(point, key))
-        return self._comparison(job, point.disks[key], size, suspects, allocated)
+    async def comparison(self, job: Job, disk: PointDisk, size: int, suspects: BlockSet) -> Comparison:
+        """Returns a comparison of a disk with its replica, which has not begun."""
+        local = LocalSide(partial(disk.open, recorded=False), await disk.allocation(self._storages))
+        return Comparison(disk.key, size, suspects, local, RemoteSide(partial(self.call, job)))
 
-    def _comparison(
-        self, job: Job, disk: PointDisk, size: int, suspects: BlockSet, allocated: BlockSet | None
-    ) -> Comparison:
-        remote = RemoteSide(partial(self.call, job))
-        local = LocalSide(partial(disk.open, recorded=False), allocated)
-        return Comparison(disk.key, size, suspects, local, remote)
-
-    async def _allocation(self, disk: PointDisk, volume: VolumeId) -> BlockSet | None:
-        """Returns the allocated blocks of a point's disk. QEMU drops the guest's trims during a point."""
-        if disk.key in STATE_DISKS or disk.is_snapshot:
-            return None  # the point may have a copy or a snapshot of the volume
-        return await allocation(self._storages, volume)
-
-    async def _compare(self, job: Job, comparisons: Sequence[Comparison]) -> None:
+    async def _compare(self, job: Job, comparisons: Sequence[Comparison], *, may_rest: bool) -> None:
         for each in comparisons:
             await each.survey()
         progress = self.progress[job.id]
@@ -519,7 +503,7 @@ class Sender:
                 while not each.is_done:
                     began = time.monotonic()
                     progress.compared += await each.step()
-                    if progress.to_compare > LARGE_BYTES:
+                    if may_rest and progress.to_compare > LARGE_BYTES and not each.is_done:
                         await rest(time.monotonic() - began)
 
     async def _send(

@@ -93,7 +93,7 @@ class Verification:
         for key in [key for key in sizes if positions.get(key, 0) < sizes[key]]:
             skipped = all_blocks(positions.get(key, 0)) | await asyncio.to_thread(_written, point.disks[key])
             suspects = all_blocks(sizes[key]) - skipped
-            comparison = await self.sender.comparison(self.job, point, key, sizes[key], suspects)
+            comparison = await self.sender.comparison(self.job, point.disks[key], sizes[key], suspects)
             while not comparison.is_done:
                 began, size = time.monotonic(), await comparison.step()
                 self._show(sum({**positions, key: comparison.position}.values()), sum(sizes.values()))
