@@ -8,7 +8,7 @@ import pytest
 from guest_copies import copies, power
 from replica_bytes import MIB
 from system.together.test_tracked_changes import Disk, world_fixture  # noqa: F401
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
 from typical_guest import TypicalGuest, qemu_img
 
 from kvorum.core.ids import VolumeId
@@ -163,3 +163,10 @@ async def test_a_reader_never_gets_the_holes_of_a_volume_that_was_entered_by_han
     async with node.service(PointsInTime).take(100, "a test", JobLog()) as point:
         found = [await point.disks[key].allocation(node.service(Storages)) for key in ("scsi0", "scsi1")]
     assert [blocks is None for blocks in found] == [True, False]
+
+
+async def test_a_qemu_that_would_crash_serves_no_disk_with_an_iothread(world):
+    await (disk := Disk(world.cluster)).create()
+    world.cluster.patch.setattr(type(disk.guest), "version", "7.2.0")
+    with pytest.raises(TaskFailed, match="iothread=1; switch that option off"):
+        await world.cluster.run_replication(100)

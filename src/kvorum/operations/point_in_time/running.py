@@ -40,6 +40,7 @@ from kvorum.qemu.disk_host import Command, DiskHost
 from kvorum.qemu.disks import fd_set
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.qmp import Monitor
+from kvorum.vm.machine.iothreads import thread_of
 
 COPY_DEADLINE_S = 25
 """How long a guest's write may wait while QEMU copies the data that the write will overwrite.
@@ -94,6 +95,11 @@ async def begin(
 
     If this raises ``GuestError``, the caller must call ``end``.
     """
+    if _is_older_than(guest, 9) and any(
+        key.startswith("scsi") and thread_of(guest.config, key) for key in keys
+    ):
+        advice = "switch that option off, and restart the VM"
+        raise GuestError(f"QEMU {guest.version} crashes when it serves a SCSI disk with iothread=1; {advice}")
     monitor = guest.monitor
     stacked = _keys_of(await guest.used_nodes(), layer.other.filter) & {*keys}
     disks = dict(await block_nodes.inserted(monitor, [key for key in keys if key not in stacked]))
