@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+import replica_bytes
 from guest_copies import copies, power
 from replica_bytes import MIB
 from system.together.test_tracked_changes import Disk, world_fixture  # noqa: F401
@@ -170,3 +171,11 @@ async def test_a_qemu_that_would_crash_serves_no_disk_with_an_iothread(world):
     world.cluster.patch.setattr(type(disk.guest), "version", "7.2.0")
     with pytest.raises(TaskFailed, match="iothread=1; switch that option off"):
         await world.cluster.run_replication(100)
+
+
+async def test_a_stopped_vms_scheduled_run_mends_a_replica_that_has_lost_its_point(world):
+    await (cluster := world.cluster).create(100, scsi0="local:0.01,format=qcow2")
+    await cluster.replicate(100, "n2")
+    assert not await scheduled_run(cluster)
+    await qemu_img("snapshot", "-d", world.replica().newest.snapshot, await replica_bytes.image(cluster))
+    assert await scheduled_run(cluster)

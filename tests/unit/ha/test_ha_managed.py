@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Literal
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import declared_files
 import pytest
@@ -25,7 +25,6 @@ from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.orders import parse_order
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.manager.status_file import render_status
-from kvorum.ha.requests import managed
 from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status.reports import CRM, CrmReport, encode
@@ -222,7 +221,6 @@ async def test_a_recovery_ends_the_state_error_by_one_write(
 ) -> None:
     """So its daemon may die at any moment."""
     hurry(1000)
-    monkeypatch.setattr(managed, "node_versions", Mock())
     record = model.ManagerStatus({"vm:100": model.Status(model.State.ERROR, "n2", "first")})
     await store.write("ha/manager_status", render_status(record, "n1", 0))
     before = store.read("ha/resources.cfg")

@@ -18,6 +18,7 @@ import msgspec
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import QUIET_RUNS
 from kvorum.core.memo import MemoEach
 from kvorum.core.reconciler import Source, until
 from kvorum.guests.config import GuestConfig
@@ -38,6 +39,7 @@ from kvorum.replication.transfer import carried, contents, renewal
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sender, Sent, replicated
 from kvorum.storage import Storages
+from kvorum.store.node_versions import node_versions
 
 QUIET_S = 0.9
 """How long a changed guest must be left alone before its run starts.
@@ -152,7 +154,7 @@ class Follower:
             await self._marks.revoke(job.vmid)
             await self._sessions.distrust(job)
             await verified.update(self._manager.store, job, asked_for=0.0, positions=None)
-        if not forced and self._is_idle(job, traces):
+        if not forced and await self._is_idle(job, traces):
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
         if not (forced or extra) and (renewed := await self._renew(job)) is not None:
@@ -249,8 +251,11 @@ class Follower:
     def _is_marked(self, job: Job) -> bool:
         return (state := self._reader.of_job(job)) is not None and state.is_marked
 
-    def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
-        return traces is not None and self._checked.get(job.id) == traces and self._is_marked(job)
+    async def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
+        if traces is None or self._checked.get(job.id) != traces or not self._is_marked(job):
+            return False
+        can_confirm = node_versions(self._manager.store).has(job.target, QUIET_RUNS)
+        return not can_confirm or bool(await self._sender.call(job, "intact"))
 
     def _look(self, vmid: int, borrowed: Collection[int]) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)

@@ -235,6 +235,13 @@ async def complete(ctx: Context, p: CompleteParameters) -> None:
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside, p.extra)
 
 
+@method("POST", f"{_PATH}/intact", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def intact(ctx: Context, p: ReplicaPath) -> bool:
+    """Get whether a replica still has its volumes and restore points."""
+    async with ctx.service(Receiver).locks[p.id]:
+        return await ctx.service(Receiver).is_intact(p.id)
+
+
 @method("POST", f"{_PATH}/renew", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def renew(ctx: Context, p: StateParameters) -> bool:
     """Give the newest restore point a later time, if it is intact and has this configuration."""

@@ -273,7 +273,7 @@ def renewed(replica: Replica, id: str, at: float, config: str, keep: int) -> Rep
     point = replica.newest
     if point is None or (point.id, point.config) != (id, config) or replica.lent or replica.owed:
         return None
-    if point.extra or len(replica.points) > keep:
+    if point.extra or sum(not each.undoes_rollback(at) for each in replica.points) > keep:
         return None
     return msgspec.structs.replace(
         replica, points=(*replica.points[:-1], msgspec.structs.replace(point, at=at))

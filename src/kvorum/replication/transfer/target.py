@@ -569,6 +569,12 @@ class Receiver:
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
 
+    async def is_intact(self, job: str) -> bool:
+        """Returns whether a replica still has its volumes and restore points. The caller holds its lock."""
+        if not (await self.replica(job)).lent and await self.replicas.check(job):
+            await self.stop_serving(job)
+        return not ((await self.replica(job)).before_loss or await self.replicas.find_vanished(job))
+
     async def renew(self, job: str, point: str, at: float, config: str) -> bool:
         """Give the last run's restore point a later time. Returns ``False`` if the replica needs a run."""
         async with self.locks[job]:
@@ -576,8 +582,7 @@ class Receiver:
                 request, keep = self._running(job), jobs(self._store)[job].points
             except KvorumError:
                 return False
-            if await self.replicas.check(job):
-                await self.stop_serving(job)
+            if not await self.is_intact(job):
                 return False
             replica, disks = await self.replica(job), {disk.key: disk for disk in request.disks}
             after = renewed(replica, point, at, config, keep)

@@ -46,13 +46,7 @@ class ReplicaWatch:
                 continue
             with contextlib.suppress(KvorumError, TimeoutError):
                 async with asyncio.timeout(ANSWER_S), self._receiver.locks[job]:
-                    replica = await self._receiver.replica(job)
-                    if not replica.lent and await self._replicas.check(job):
-                        await self._receiver.stop_serving(job)
-                    if not (
-                        (await self._receiver.replica(job)).before_loss
-                        or await self._replicas.find_vanished(job)
-                    ):
+                    if await self._receiver.is_intact(job):
                         waiting[job] = clock.now() + CHECK_S
         self.checked.set()
         return min(waiting.values()) - clock.now() if waiting else None
