@@ -146,6 +146,7 @@ async def mounted(files: BackupFiles, mount_point: Path) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        pyfuse3.terminate()
+        with contextlib.suppress(asyncio.InvalidStateError):  # a request has just woken the server
+            pyfuse3.terminate()
         await server
         pyfuse3.close(unmount=True)
