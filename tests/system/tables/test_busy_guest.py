@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
@@ -17,14 +18,18 @@ import pytest
 from backup_server import SECRET, backup_server
 from built import add_participant
 from depth import SOAK
+from guests_world import Lines
 from restic_repository import PASSWORD, create_repository
 from three_nodes import ThreeNodes, running_cluster, until
 from typical_guest import FLAT_OUT, GIB, PACED, Layout, TypicalGuest, qemu_img
 from typical_hardware import DISK_OPTIONS
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.gate import Kind, Operation, Participant
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.gate.kinds import Disks
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.point_in_time.points import PointDisk, PointsInTime
+from kvorum.operations.point_in_time.running import BACKUP
 from kvorum.replication.copies import failover, primary
 from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.freshness_reader import FreshnessReader
@@ -118,6 +123,29 @@ STORIES: list[Story] = []
 
 def story(*kinds: Kind, modes: tuple[str, ...], soak: tuple[str, ...] = ()) -> Callable[[Steps], None]:
     return lambda steps: STORIES.append(Story(steps, frozenset(kinds), modes + soak if SOAK else modes))
+
+
+@story(Kind.READ_DISKS, modes=(SYNC,), soak=(ASYNC,))
+async def nodes_come_and_go_beside_a_reader(guest: Guest) -> None:
+    """A replication run adds and deletes such a block node during a backup."""
+    node, is_done = guest.cluster["n1"], threading.Event()
+    monitor = node.service(GuestManager).require_running(100).monitor
+    link = {"driver": "raw", "node-name": "link", "file": f"{BACKUP.filter}scsi0"}
+
+    def send_requests(disk: PointDisk) -> None:
+        with disk.open() as client:
+            while not is_done.is_set():
+                client.forget(0, 16 << 20)
+
+    async with node.service(PointsInTime).take(100, "backup", Lines(), origin=Origin.BACKUP) as point:
+        reader = asyncio.create_task(asyncio.to_thread(send_requests, point.disks["scsi0"]))
+        try:
+            for _ in range(200):
+                await monitor.execute("blockdev-add", link)
+                await monitor.execute("blockdev-del", {"node-name": "link"})
+        finally:
+            is_done.set()
+            await reader
 
 
 @story(Kind.READ_DISKS, modes=(ASYNC, SYNC))

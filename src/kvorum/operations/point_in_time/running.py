@@ -194,6 +194,10 @@ async def export(guest: DiskHost, layer: Layer, names: Mapping[str, str], bitmap
         arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": name}
         # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
+        # With each node that comes or goes, QEMU 10 tries to move the disk to its main thread. It then drains
+        # a movable view while it holds the graph's lock, and a reader's request hangs the guest forever.
+        # Before QEMU 9, a VirtIO disk must be able to move.
+        arguments["fixed-iothread"] = not _is_older_than(guest, 9)
         if key in bitmaps:
             arguments["bitmaps"] = [{"node": block_nodes.disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))
