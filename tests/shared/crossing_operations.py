@@ -21,7 +21,6 @@ SPARE = 779
 SNAPSHOT = "walk"
 HOURLY = ("hourly0", "hourly1", "hourly2")
 """The names of the snapshots that each round rotates, as a user's script would."""
-_TYPICAL = "iothread=1,discard=on"
 
 
 class Administrator:
@@ -71,7 +70,7 @@ class Administrator:
         contents = (f"0,import-from={site.shared_on_nodes / image}", f"{DISK_BYTES / (1 << 30)}")
         storage = site.disk_storages[guest.storage]
         disks = {
-            key: f"{storage}:{content},format={self._format(format)},cache=writethrough,{_TYPICAL}"
+            key: f"{storage}:{content},format={self._format(format)},cache=writethrough,{site.disk_options}"
             for key, content, format in zip(guest.keys, contents, guest.formats, strict=False)
         }
         settings = {
@@ -319,7 +318,7 @@ class Administrator:
             await self._api.run("PUT", f"{vm}/unlink", {"idlist": key, "force": True})
         else:
             disk = f"{self._site.disk_storages[guest.storage]}:0.001,format={self._format('qcow2')}"
-            options = _TYPICAL if key.startswith("scsi") else "discard=on"
+            options = self._site.disk_options if key.startswith("scsi") else "discard=on"
             await self._api.run("POST", f"{vm}/config", {key: f"{disk},{options}"})
 
     async def _replicate(self, guest: Guest, rng: random.Random) -> None:

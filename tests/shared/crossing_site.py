@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from crossing_plan import GUESTS, Guest
+from typical_hardware import DISK_OPTIONS
 
 from kvorum.core.errors import KvorumError, Unreachable
 
@@ -30,6 +31,7 @@ class Site(ABC):
     """The daemons that ``kill_daemon`` takes."""
     disk_storages: Mapping[str, str] = {"local": "local", "shared": "shared"}
     """The storages that hold the guests' local and shared disks."""
+    disk_options = DISK_OPTIONS
     has_qcow2 = True
     """Whether those storages offer qcow2. If not, all disks are raw."""
     quorum_device = ""

@@ -31,6 +31,7 @@ from depth import SOAK
 from fake_lvm import FakeLvm
 from guests_world import qemu_facts
 from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes, running_cluster
+from typical_hardware import disk_options
 
 from kvorum.core.errors import HandledBy
 from kvorum.interface import Identity
@@ -60,6 +61,7 @@ class OneProcess(Site):
         self._cluster, self._disks, self._log = cluster, disks, log
         self.shared = self.shared_on_nodes = cluster.root / "shared"
         self.shared.mkdir(exist_ok=True)
+        self.disk_options = disk_options(cluster.facts)
 
     async def call(self, node: str, verb: str, path: str, parameters: Mapping[str, object]) -> Any:
         try:
@@ -195,7 +197,7 @@ def disks(root: Path) -> Iterator[Disks]:
 async def three_nodes(
     ceph: Ceph | None, root: Path, disks: Disks, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[ThreeNodes]:
-    if has_sync(ceph):
+    if ceph is None:
         node_qemu.use(monkeypatch, root)
     async with running_cluster(root, await qemu_facts()) as cluster:
         yield cluster
