@@ -67,8 +67,9 @@ async def test_a_first_copy_makes_way_for_another_job_of_its_guest(three_nodes: 
     sender = cluster["n1"].service(Sender)
     try:
         await cluster.call("POST", "/cluster/replication", job | {"id": "100-0", "target": "n2"})
-        await until(lambda: sender.progress["100-0"].sent and record(cluster).draft)
+        await until(lambda: sender.progress["100-0"].to_send and record(cluster).draft)
         has_begun.set()
+        await until(lambda: sender.progress["100-0"].sent)
         status = await cluster.call("GET", "/nodes/n1/replication/100-0/status")
         assert status["phase"] == "sending" and status["remaining"]
         await cluster.run("POST", "/kvorum/nodes/n1/replication/100-1/run")
