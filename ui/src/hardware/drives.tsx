@@ -45,7 +45,7 @@ export function DiskFields({ node, disk, onChange, isNew, offersThread, error, p
   });
   return (
     <>
-      {isNew && (
+      {isNew && isKnown && (
         <>
           <StorageField
             id={`${prefix}storage`}
