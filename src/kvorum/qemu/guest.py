@@ -213,7 +213,11 @@ class RunningGuest:
         if self.status == "io-error" and self.io_error is None:
             devices, is_local = await self.monitor.execute("query-block"), not self.record.synchronous
             found = io_errors.from_status(self.config, devices, time.time(), is_local=is_local)
-            self._record_io_error(self.io_error or found)
+            nodes = {} if is_local else await block_nodes.query_nodes(self.monitor)
+            if self.io_error is None:
+                # Without the event, either side of a quorum may have failed. Leaving sync finds out which.
+                self.waits_for_replica |= Part.QUORUM + found.key in nodes
+                self._record_io_error(found)
         return self.status
 
     async def resume(self) -> None:

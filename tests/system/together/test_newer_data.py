@@ -23,6 +23,7 @@ from kvorum.replication.jobs.config import jobs
 from kvorum.replication.transfer.source import Sender
 from kvorum.storage import Storages
 from kvorum.store import Delete, Write
+from kvorum.vm.synchronous.graph import Graph
 
 
 async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:
@@ -160,8 +161,17 @@ async def test_a_vm_that_an_io_error_has_paused_is_a_problem_until_it_goes_on(wo
     await until(lambda: guest.status == "io-error")
     [problem] = await problems()
     assert problem["severity"] == "error" and "local:100/vm-100-disk-" in problem["message"]
+    may_watch, report = asyncio.Event(), Graph._report
+
+    async def report_late(*arguments):
+        await may_watch.wait()
+        return await report(*arguments)
+
+    cluster.patch.setattr(Graph, "_report", report_late)
     await cluster["n1"].restart_daemon()
-    while not await problems():  # the new daemon first rules out that the replica has failed
+    assert await problems() == []  # the new daemon first rules out that the replica has failed
+    may_watch.set()
+    while not await problems():
         await asyncio.sleep(0.2)
     resource.prlimit(guest.process.pid, resource.RLIMIT_FSIZE, limits)
     await world.operate("POST", "status/resume")

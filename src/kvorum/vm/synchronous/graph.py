@@ -375,9 +375,11 @@ class Graph:
                 if nodes.JOINED in present:
                     await self._execute("blockdev-del", {"node-name": nodes.JOINED})
                 await self._cancel_jobs()
-                if keys := _keys(present, Part.QUORUM):
-                    await self._bypass(keys)
-                guest.replica_session, guest.waits_for_replica = "", False
+                try:
+                    if keys := _keys(present, Part.QUORUM):
+                        await self._bypass(keys)
+                finally:  # a bypass needs only the local disks, so after a failure the guest waits for them
+                    guest.replica_session, guest.waits_for_replica = "", False
                 must_resume = nodes.MUST_RESUME in await self._nodes()
                 if must_resume or (keys and await guest.refresh() == "io-error"):
                     await guest.resume()
