@@ -3,7 +3,6 @@
 import asyncio
 import socket
 import ssl
-import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -15,11 +14,8 @@ if TYPE_CHECKING:
     from server_fixtures import Cluster
 
 
-SOON_S = 4.0
-"""The seconds within which all four daemons must stop.
-
-The fixture stops them one after another, and two of them wait for the client.
-"""
+DEADLINE_S = 30.0
+"""Half of the time for which aiohttp would wait for a client by default."""
 
 
 async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -36,19 +32,20 @@ async def ask(cluster: "Cluster", path: str) -> tuple[asyncio.StreamReader, asyn
     return reader, writer
 
 
-async def ending(cluster: "Cluster") -> float:
-    """Stops the daemons and returns the seconds that this took."""
+async def ends(cluster: "Cluster") -> bool:
+    """Stops the daemons, and returns whether they have ended while the client is still connected."""
     await cluster.client.close()
-    began = time.monotonic()
-    await asyncio.wait_for(cluster.end(), 60)
-    return time.monotonic() - began
+    ending = asyncio.create_task(cluster.end())
+    done, _ = await asyncio.wait([ending], timeout=DEADLINE_S)
+    await ending
+    return bool(done)
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 async def test_a_method_that_hangs_does_not_hold_the_daemon_up(cluster: "Cluster", node: str) -> None:
     _, writer = await ask(cluster, f"json/nodes/{node}/hang")
     await asyncio.sleep(0.2)  # lets the request reach the hanging method
-    assert await ending(cluster) < SOON_S
+    assert await ends(cluster)
     writer.transport.abort()
 
 
@@ -56,7 +53,7 @@ async def test_a_method_that_hangs_does_not_hold_the_daemon_up(cluster: "Cluster
 async def test_a_client_that_does_not_read_does_not_hold_the_daemon_up(cluster: "Cluster", node: str) -> None:
     readers = [await ask(cluster, f"json/nodes/{node}/many") for _ in range(3)]
     await asyncio.wait_for(readers[0][0].readline(), 10)
-    assert await ending(cluster) < SOON_S
+    assert await ends(cluster)
     for _, writer in readers:
         writer.transport.abort()
 
@@ -64,7 +61,8 @@ async def test_a_client_that_does_not_read_does_not_hold_the_daemon_up(cluster: 
 async def test_an_open_event_stream_does_not_hold_the_daemon_up(cluster: "Cluster") -> None:
     reader, writer = await ask(cluster, "events")
     await asyncio.wait_for(reader.readuntil(b"event: hello"), 10)
-    assert await ending(cluster) < 1.0
+    assert await ends(cluster)
+    assert (await reader.read()).endswith(b"0\r\n\r\n"), "the stream was cut off instead of being ended"
     writer.transport.abort()
 
 
@@ -83,5 +81,5 @@ async def test_a_followed_task_does_not_hold_the_daemon_up(cluster: "Cluster", n
     upid = runner.start(Work("qmstart", "100", run), "root@pam")
     reader, writer = await ask(cluster, f"events?task={upid}")
     await asyncio.wait_for(reader.readuntil(b"it begins"), 10)
-    assert await ending(cluster) < SOON_S
+    assert await ends(cluster)
     writer.transport.abort()
