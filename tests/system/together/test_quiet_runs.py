@@ -106,6 +106,15 @@ async def test_a_trim_is_not_read_and_still_reaches_the_replica(world, storage):
     assert copy.stat().st_blocks * 512 < 8 * MIB
 
 
+async def test_a_small_trim_takes_no_space_in_the_replicas_thin_pool(world):
+    disk = Disk(cluster := world.cluster)
+    await cluster.add_lvm()
+    await cluster.create(100, scsi0="thin:1,discard=on", start=1)
+    await cluster.replicate(100, "n2")
+    await disk.send("discard -q 100M 3M")
+    assert "sending 0.0 of 1024.0 MiB" in (await cluster.run_replication(100)).log
+
+
 async def test_a_point_that_the_target_completes_after_its_sources_restart_stays_a_base(world):
     disk = Disk(cluster := world.cluster)
     await disk.create()

@@ -331,8 +331,12 @@ class PointsInTime(Participant):
         Raises ``GuestError``.
         """
         guest = self._manager.running(vmid)
-        host = await disk_host(self._manager, vmid) if guest is not None and not guest.hang else None
-        await self.tracker.edit(vmid, lambda record: record.without_reader(tracker), host)
+        host = None
+        try:
+            if guest is not None and not guest.hang:
+                host = await disk_host(self._manager, vmid)
+        finally:
+            await self.tracker.edit(vmid, lambda record: record.without_reader(tracker), host)
         if host is not None:
             await running.forget(host.monitor, list(host.drives), tracker)
 

@@ -217,7 +217,7 @@ class Verifier:
                 if copy := await self._sender.call(job, "keep"):
                     warn(f"the replica's former state stays as the copy '{copy}'; check both nodes' storages")
                 elif job.is_sync:
-                    warn("the copy that an earlier verification has kept is still there, so no other is made")
+                    warn("no new copy was kept; a synchronous job keeps only one from its verifications")
                 if job.is_sync:
                     verification.log.line(HARMLESS_IN_SYNC)
                 await verified.update(self._store, job, is_kept=True)

@@ -66,8 +66,8 @@ from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import check_peers
 
-TRIM_BYTES = 16 << 20
-"""From this size on, a run's long ranges are searched for holes, which may cost a look at a thin pool."""
+TRIM_BYTES = 2 << 20
+"""Above this size, a run's long ranges are searched for holes, which may cost a look at a thin pool."""
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
 """A reused connection counts as stale if a transfer fails within this many seconds of starting.
@@ -362,8 +362,7 @@ class Sender:
                 progress.can_resume = False
         progress.remainders = remainders
         comparisons = [each.comparison for each in remainders.values() if each.comparison]
-        is_awaited = self._is_awaited(job.vmid) or point.config.lock == LOCK  # the guest is off meanwhile
-        await self._compare(job, comparisons, may_rest=not is_awaited)
+        await self._compare(job, comparisons)
         for key, size in sizes.items():
             disk = point.disks[key]
             if key not in ready.fresh:
@@ -465,7 +464,7 @@ class Sender:
     ) -> list[Extent]:
         """Returns the changes as data and holes. A guest's trim marks all its free space as changed."""
         long = blocks_of(each for each in changes if each.length >= MIB)
-        if long.size_bytes < TRIM_BYTES:
+        if long.size_bytes <= TRIM_BYTES:
             return changes
         wanted, allocated = blocks_of(changes), await disk.allocation(self._storages)
         holes = long - (await own_thread(partial(_data_in, disk, long)) if allocated is None else allocated)
@@ -484,7 +483,7 @@ class Sender:
         """
         suspects = all_blocks(size) if suspects is None else suspects
         comparison = await self.comparison(job, disk, size, suspects)
-        await self._compare(job, [comparison], may_rest=False)
+        await self._compare(job, [comparison])
         return extents_of(comparison.found, size)
 
     async def comparison(self, job: Job, disk: PointDisk, size: int, suspects: BlockSet) -> Comparison:
@@ -492,7 +491,9 @@ class Sender:
         local = LocalSide(partial(disk.open, recorded=False), await disk.allocation(self._storages))
         return Comparison(disk.key, size, suspects, local, RemoteSide(partial(self.call, job)))
 
-    async def _compare(self, job: Job, comparisons: Sequence[Comparison], *, may_rest: bool) -> None:
+    async def _compare(self, job: Job, comparisons: Sequence[Comparison]) -> None:
+        """A comparison rests for busy guests, unless its own guest is off until it has ended."""
+        may_rest = not self._is_awaited(job.vmid) and self._manager.registry.lock(job.vmid) != LOCK
         for each in comparisons:
             await each.survey()
         progress = self.progress[job.id]
