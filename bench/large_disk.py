@@ -42,8 +42,8 @@ from three_nodes import ThreeNodes, running_cluster, until
 from typical_guest import GIB, SECTOR, Layout, Load, TypicalGuest, qemu_img
 
 from kvorum.blocks import nbd
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records.freshness_reader import FreshnessReader
 
 MIB, JOB = 1 << 20, "100-0"
 Figures = dict[str, float]

@@ -48,7 +48,7 @@ from kvorum.node import record
 from kvorum.node.facts import Sampler
 from kvorum.placement.model import Usage
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.records import announcement, contents
 from kvorum.store import Member, Membership
 
 VMIDS, ROUNDS, NODES = range(100, 600), 12, ("n1", "n2", "n3")

@@ -42,7 +42,7 @@ from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.problems import find_problems
 from kvorum.protection.verdict import Level
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.records import announcement, contents
 from kvorum.storage import statistics as storage_statistics
 from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership

@@ -53,7 +53,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu import nbd_server, secret
 from kvorum.qemu import sync_nodes as nodes
 from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.replication.copies import primary
+from kvorum.replication.records import primary
 from kvorum.storage import Source
 from kvorum.vm.synchronous.server import ReplicaServer
 

@@ -22,8 +22,8 @@ from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings import changes
 from kvorum.ha.status.reports import LRM, LrmReport, encode
 from kvorum.placement import offers
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.records import announcement, contents
+from kvorum.replication.records.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership
 
 NODES, SID = ("n1", "n2", "n3"), "vm:100"

@@ -9,9 +9,9 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 

@@ -17,8 +17,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.interface import Peers, plain, to_json
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.source import Sender, Sent
 from kvorum.replication.transfer.target import Receiver, Request
 

@@ -15,8 +15,8 @@ from three_nodes import Task, ThreeNodes, until
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.registry import config_path
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool

@@ -24,12 +24,12 @@ from kvorum.core.errors import NoQuorum
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Record
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.sync.reports import SyncState
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import primary
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.record import Record
+from kvorum.replication.records.replica import Replica
+from kvorum.replication.records.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
 from kvorum.vm.synchronous.server import ReplicaServer
 

@@ -36,7 +36,7 @@ from three_nodes import ThreeNodes
 from kvorum.core.guest_errors import AgentAbsent
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.target import Receiver
 
 SECTOR, BLOCK, GIB = 512, 4096, 1 << 30

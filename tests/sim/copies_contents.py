@@ -15,9 +15,9 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role, Sync
-from kvorum.replication.copies.states import History, Relation, State, relation
+from kvorum.replication.records import primary
+from kvorum.replication.records.record import Copy, Promotion, Record, Refused, Role, Sync
+from kvorum.replication.records.states import History, Relation, State, relation
 
 NODES, JOB = "abc", "job"
 DEPTH = 5 if os.environ.get("KVORUM_SOAK") else 4

@@ -22,9 +22,9 @@ import copies_contents
 import pytest
 from msgspec.structs import replace
 
-from kvorum.replication.copies import primary, states
-from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role
-from kvorum.replication.copies.states import History
+from kvorum.replication.records import primary, states
+from kvorum.replication.records.record import Copy, Promotion, Record, Refused, Role
+from kvorum.replication.records.states import History
 
 NODES, JOB = "abc", "job"
 NOW, OLD, TORN, GONE = "all writes", "an earlier state", "half written", ""

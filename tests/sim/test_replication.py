@@ -20,8 +20,8 @@ import pytest
 from depth import SOAK
 
 from kvorum.core import durable
+from kvorum.replication.records.replica import Point, Replica, Send, send_mode
 from kvorum.replication.transfer.messages import Disk
-from kvorum.replication.transfer.replica import Point, Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.volumes import Volumes
 

@@ -28,7 +28,7 @@ from typing import NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from kvorum.replication.copies.record import Copy, Promotion, Record, Refused, Role, Sync
+from kvorum.replication.records.record import Copy, Promotion, Record, Refused, Role, Sync
 from kvorum.replication.sync import protocol
 from kvorum.replication.sync.protocol import Entry, Graph, State, Step
 

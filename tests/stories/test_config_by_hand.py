@@ -11,11 +11,11 @@ from three_nodes import Task, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
 from kvorum.guests.registry import config_path
-from kvorum.replication.copies import failover
 from kvorum.replication.copies import promotion as switch
 from kvorum.replication.copies.failover_runner import Failovers
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records import failover
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete, Rename
 

@@ -13,7 +13,7 @@ from kvorum.cluster.methods.leaving import _leaver
 from kvorum.core.errors import KvorumError
 from kvorum.ha.status import reports
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.transfer import announcement
+from kvorum.replication.records import announcement
 
 LOCAL = "local:0.01,format=qcow2"
 

@@ -11,9 +11,10 @@ from replica_bytes import MIB, content, image, pattern, record, start, state, wr
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.replication.jobs import verified, verifier
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.jobs import verifier
 from kvorum.replication.jobs.verifier import Verifier
+from kvorum.replication.records import verified
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer import comparison
 from kvorum.replication.transfer.comparison import Comparison
 

@@ -13,7 +13,7 @@ from enum import StrEnum
 
 from kvorum.core.guest_types import GuestType
 from kvorum.placement.model import Host, Tenant
-from kvorum.replication.jobs.age_limit import is_too_old, span
+from kvorum.replication.records.age_limit import is_too_old, span
 
 
 def sid_of(vmid: int, type: GuestType) -> str:

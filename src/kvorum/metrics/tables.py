@@ -13,7 +13,7 @@ from kvorum.metrics import catalog
 from kvorum.metrics.catalog import Row, Table
 from kvorum.node.record import NodeRecord
 from kvorum.protection.verdict import Code, Level, Verdict
-from kvorum.replication.jobs.freshness import Freshness
+from kvorum.replication.records.freshness import Freshness
 from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 

@@ -16,7 +16,7 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.ha.model import sid_of, vmid_of
 from kvorum.ha.settings import config as ha
 from kvorum.moving.plan import Move, Part, free_name, joined, renamed
-from kvorum.replication.jobs import config as replication
+from kvorum.replication.records import config as replication
 from kvorum.tasks import scheduler
 
 FILES = (scheduler.FILE, checks.CRON_FILE, replication.FILE, ha.RESOURCES, ha.GROUPS, ha.RULES)

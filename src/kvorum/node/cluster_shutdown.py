@@ -23,8 +23,8 @@ from kvorum.guests.status.statistics import read_records
 from kvorum.ha import closing
 from kvorum.interface import Peers, TaskLog
 from kvorum.lifecycle.start_order import backwards
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import Store
 from kvorum.tasks import OK
 from kvorum.tasks.remote import ASK_TIMEOUT_S, wait_for_task

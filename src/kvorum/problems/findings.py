@@ -21,7 +21,7 @@ from kvorum.problems import cluster
 from kvorum.problems.causes import Surroundings, with_returns
 from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.storage import StorageEntry
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.kinds.registry import entry_of

@@ -11,8 +11,8 @@ from kvorum.notifications.conditions import FILE, NODE_BACK, Conditions
 from kvorum.problems import report
 from kvorum.problems.causes import RETURNING, Cause, by_cause, risks_data
 from kvorum.problems.findings import has_ha, listed, surroundings
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import CATCH_UP_KEY
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 

@@ -25,8 +25,8 @@ from kvorum.guests.waivers import Need
 from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Silence, Stock
 from kvorum.protection.layout import Layout
-from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records.freshness import NO_RUNS, Freshness, Neglect, Unusable
+from kvorum.replication.records.reports import SyncState
 
 _SAME_BACKUP_S = 2
 """A backup's name has whole seconds, so its time may lie a little before its recorded start."""

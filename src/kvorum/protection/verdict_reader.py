@@ -33,7 +33,7 @@ from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import Nodes, Published, Stock
 from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.verdict import Facts, Ha, Job, Verdict, judge
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.storage import StorageConfig, StorageEntry, identities, statistics
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import File, Store

@@ -2,8 +2,12 @@
 
 The guest uses the *primary* copy of its disks. A job keeps a *replica* of them on its target node.
 
-- ``copies`` records which copy is the primary, and promotes another one.
-- ``jobs`` decides when a job runs, and tells how fresh its replica is.
+Each folder uses only those below it:
+
+- ``methods`` is the API.
+- ``jobs`` decides when a job runs.
+- ``copies`` promotes a copy, and keeps what a promotion leaves behind.
 - ``sync`` sends each write of a running guest to its replica.
 - ``transfer`` sends the disks, and keeps the restore points.
+- ``records`` says which jobs and copies exist, which copy is the primary, and how fresh the others are.
 """

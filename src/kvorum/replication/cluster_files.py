@@ -5,10 +5,11 @@ from __future__ import annotations
 from functools import partial
 
 from kvorum.core.sections import Section
-from kvorum.replication.copies import legacy, off_nodes, primary
-from kvorum.replication.jobs import checks, verified
-from kvorum.replication.jobs import config as jobs
-from kvorum.replication.jobs.freshness import MARKS
+from kvorum.replication.copies import off_nodes
+from kvorum.replication.methods import checks
+from kvorum.replication.records import config as jobs
+from kvorum.replication.records import legacy, primary, verified
+from kvorum.replication.records.freshness import MARKS
 from kvorum.store.cluster_files import (
     ClusterFile,
     Listed,

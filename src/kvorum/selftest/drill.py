@@ -19,8 +19,8 @@ from kvorum.ha.daemons.fence_agents import devices_of
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import Context
-from kvorum.replication.copies import primary
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import primary
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.selftest import failure, guest, obstacles
 from kvorum.selftest import storages as chosen
 from kvorum.selftest.report import Mode, Place

@@ -29,7 +29,7 @@ from kvorum.interface import Context
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import last_state_ids
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import replicated
 from kvorum.rolling import stored
 from kvorum.rolling.local import INTERRUPTIBLE

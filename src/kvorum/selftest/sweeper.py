@@ -24,7 +24,7 @@ from kvorum.interface import ROOT, Context
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.steps import Steps
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.jobs import config as jobs
+from kvorum.replication.records import config as jobs
 from kvorum.selftest import runs
 from kvorum.selftest import storages as chosen
 from kvorum.selftest.agent import Agent

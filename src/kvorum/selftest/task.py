@@ -18,7 +18,7 @@ from kvorum.core.reconciler import until
 from kvorum.guests.registry import owners
 from kvorum.interface import Context, TaskLog
 from kvorum.problems.checks.port_listener import endpoints
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.selftest import network, report, runs
 from kvorum.selftest import storages as chosen
 from kvorum.selftest.drill import Drill

@@ -121,8 +121,8 @@ from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.qemu.runtime import RunFiles
 from kvorum.qemu.tracking.tracker import Tracker
-from kvorum.replication.copies.primary import FailoverClaims, PrimaryClaims
-from kvorum.replication.jobs.config import jobs_of, sync_job
+from kvorum.replication.records.config import jobs_of, sync_job
+from kvorum.replication.records.primary import FailoverClaims, PrimaryClaims
 from kvorum.server import components as late
 from kvorum.server.activation import Base, Components, Part, together
 from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks

@@ -210,11 +210,11 @@ def single_files(base: Base) -> Part:
     return sessions.running()
 
 
-@component("ha.outlook", "ha.status.rescues", "replication.jobs.freshness_reader")
+@component("ha.outlook", "ha.status.rescues", "replication.records.freshness_reader")
 def forecast(base: Base) -> None:
     from kvorum.ha.outlook.prospects import Prospects
     from kvorum.ha.status.rescues import Rescues
-    from kvorum.replication.jobs.freshness_reader import FreshnessReader
+    from kvorum.replication.records.freshness_reader import FreshnessReader
 
     base.services.add(FreshnessReader, FreshnessReader(base.store))
     base.services.add(Prospects, Prospects(base.store))

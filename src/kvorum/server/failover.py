@@ -38,7 +38,6 @@ from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
-from kvorum.replication.copies.descent import Descent
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import PrimaryGuard
@@ -46,26 +45,27 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.jobless import JoblessReplicas
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStateClaims, LastStates
+from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.replication.copies.tenures import Tenures
-from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.following import Follower
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.jobs.problems import CatchUps, OutdatedReplicas, find_problems, outage_behind
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.verifier import Verifier
+from kvorum.replication.records import verified
+from kvorum.replication.records.descent import Descent
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync.problems import GuestsAlone
 from kvorum.replication.sync.source import Sessions
-from kvorum.replication.sync.target import SessionHost
-from kvorum.replication.transfer.migration import ReplicaCopies
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.session_host import SessionHost
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
 from kvorum.replication.transfer.target import Receiver

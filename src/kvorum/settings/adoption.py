@@ -32,8 +32,8 @@ from kvorum.moving.archive import Archive
 from kvorum.moving.hold import RECORD, RESTORED, Waiting
 from kvorum.moving.plan import Move, Part, Plan, joined
 from kvorum.network.vnets import forwards
-from kvorum.replication.copies import record as copies
-from kvorum.replication.jobs import config as replication
+from kvorum.replication.records import config as replication
+from kvorum.replication.records import record as copies
 from kvorum.settings import members
 from kvorum.settings import record as records
 from kvorum.settings.record import Guest, Record, waiting

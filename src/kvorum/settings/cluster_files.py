@@ -2,7 +2,7 @@
 
 from kvorum.ha.settings import config as ha
 from kvorum.moving.hold import RESTORED
-from kvorum.replication.jobs import config as replication
+from kvorum.replication.records import config as replication
 from kvorum.settings import keys, record
 from kvorum.store.cluster_files import ClusterFile, NodeOptions
 from kvorum.store.restore_marker import PAUSED

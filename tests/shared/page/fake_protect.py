@@ -21,7 +21,7 @@ from kvorum.placement.guest import needs_of
 from kvorum.protection.setup.model import PARTS, RETENTION, Backup, Choices, Plan, Step
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
 from kvorum.protection.setup.planning import findings_of
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
 
 

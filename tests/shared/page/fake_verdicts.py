@@ -20,8 +20,8 @@ from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
 from kvorum.protection.layout import layout_of
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
 from kvorum.protection.verdict import Facts, Ha, Job, judge
-from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
-from kvorum.replication.sync.reports import Report, SyncState
+from kvorum.replication.records.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.records.reports import Report, SyncState
 
 _NAS, _NIGHTLY = Place("nas"), Job(CalendarEvent.parse("02:00"))
 

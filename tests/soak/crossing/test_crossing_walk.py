@@ -35,7 +35,7 @@ from typical_hardware import disk_options
 
 from kvorum.core.errors import HandledBy
 from kvorum.interface import Identity
-from kvorum.replication.copies import failover
+from kvorum.replication.records import failover
 from kvorum.store import Rename
 from kvorum.vm.synchronous.server import ReplicaServer
 

@@ -9,7 +9,7 @@ from replica_bytes import MIB
 from system.together.test_tracked_changes import Disk
 from three_nodes import ThreeNodes
 
-from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.storage.kinds.lvm import thin_devices
 
 

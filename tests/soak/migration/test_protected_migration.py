@@ -31,13 +31,13 @@ from kvorum.operations.migration.transfer import MemoryTransfer
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.keeper import CopyKeeper
+from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.replication.copies.point_snapshots import expiring, removal
 from kvorum.replication.jobs.following import Follower
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import Point
 from kvorum.replication.transfer.old_disks import NewReplica
-from kvorum.replication.transfer.replica import Point
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, identities

@@ -13,12 +13,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import config_path
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.source import Migration
-from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.jobs.config import FILE, jobs
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import FILE, jobs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 

@@ -14,10 +14,10 @@ from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import snapshot_tree as tree
-from kvorum.replication.copies import failover
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import identities
 

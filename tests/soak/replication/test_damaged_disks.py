@@ -19,10 +19,11 @@ from kvorum.ha.daemons import facts
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import crm_reports
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, failover_runner, failover_steps
+from kvorum.replication.copies import failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 

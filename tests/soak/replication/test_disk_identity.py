@@ -12,8 +12,8 @@ from kvorum.core.recovery import DaemonLog
 from kvorum.operations.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.records import announcement, contents
+from kvorum.replication.records.config import jobs
 from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"

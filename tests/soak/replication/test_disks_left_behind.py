@@ -13,7 +13,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 
 
 @pytest.mark.parametrize("cause", ["excluded", "written", "written later", "doubted"])

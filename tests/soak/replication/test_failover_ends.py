@@ -17,12 +17,13 @@ from kvorum.ha.status.reports import crm_reports
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.migration.source import Migration
-from kvorum.replication.copies import failover, failover_runner, failover_steps
+from kvorum.replication.copies import failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.record import Failover
 from kvorum.storage import Storages
 from kvorum.store import Delete, Rename, Write
 
@@ -201,7 +202,7 @@ async def test_only_ha_starts_a_guest_whose_source_dies_during_its_migration(
 
 async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_nodes: ThreeNodes) -> None:
     cluster, shared = three_nodes, three_nodes.root / "shared/images/100"
-    cluster.patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})  # sends no snapshot
+    cluster.patch.setattr("kvorum.replication.records.carried.wanted", lambda *_: {})  # sends no snapshot
     await cluster.create(100, scsi0=DISK, scsi1="shared:0.01,format=qcow2", scsi2=DISK)
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"delete": "scsi2"})
     unused = str(cluster.config(100).unused["unused0"].volume)

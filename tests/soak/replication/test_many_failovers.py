@@ -10,8 +10,8 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import Sender
 
 GUESTS = range(100, 120 if SOAK else 106)

@@ -12,11 +12,12 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import disk_ids
-from kvorum.replication.copies import failover, legacy, primary, promotion
+from kvorum.replication.copies import promotion
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.record import Role
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records import failover, legacy, primary
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.record import Role
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete, Write

@@ -19,10 +19,10 @@ from kvorum.ha.manager.waits import Cause
 from kvorum.ha.status.reports import crm_reports
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover
-from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable, mark_path
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records import failover
+from kvorum.replication.records.freshness import Freshness, Neglect, Unusable, mark_path
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 

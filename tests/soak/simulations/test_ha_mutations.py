@@ -37,7 +37,7 @@ from kvorum.ha.simulate.faults import walk
 from kvorum.ha.simulate.walk import Shape, Violation
 from kvorum.placement.board import Board
 from kvorum.placement.model import Fit
-from kvorum.replication.transfer import contents
+from kvorum.replication.records import contents
 
 Patch = pytest.MonkeyPatch
 

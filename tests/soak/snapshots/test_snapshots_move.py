@@ -23,7 +23,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history_receiver
 from kvorum.operations.migration.handover import TargetNode
 from kvorum.operations.migration.history_sender import HistorySender
-from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.storage import Storages
 from kvorum.store import Rename
 

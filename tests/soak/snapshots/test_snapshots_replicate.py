@@ -23,10 +23,10 @@ from kvorum.guests.registry import config_path
 from kvorum.operations.migration import differences
 from kvorum.operations.point_in_time import PointsInTime, running
 from kvorum.replication.copies.last_state import LastStates
-from kvorum.replication.jobs.config import FILE as JOBS
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records.config import FILE as JOBS
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -265,7 +265,7 @@ async def test_a_run_that_fails_among_older_snapshots_spoils_no_later_run(
         return volume
 
     with monkeypatch.context() as patch:  # a replica that an earlier release has made without snapshots
-        patch.setattr("kvorum.replication.transfer.carried.wanted", lambda *_: {})
+        patch.setattr("kvorum.replication.records.carried.wanted", lambda *_: {})
         await cluster.replicate(100, "n2")
         assert not held(cluster)
     with monkeypatch.context() as patch, pytest.raises(TaskFailed, match="no space"):

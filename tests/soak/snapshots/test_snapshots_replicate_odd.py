@@ -10,7 +10,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.registry import config_path
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
-from kvorum.replication.transfer import carried
+from kvorum.replication.records import carried
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver

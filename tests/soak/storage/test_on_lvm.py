@@ -13,7 +13,7 @@ from three_nodes import NAMES, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import NbdClient
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.storage.kinds.lvm import erasing
 
 

@@ -14,8 +14,8 @@ from sync_world import JOB, World, running_world
 from three_nodes import until
 
 from kvorum.core.ids import VolumeId
-from kvorum.replication.sync.overlays import Overlays
 from kvorum.replication.transfer import target
+from kvorum.replication.transfer.overlays import Overlays
 from kvorum.replication.transfer.target import Receiver
 from kvorum.vm.synchronous.overlays import OverlayGraph
 

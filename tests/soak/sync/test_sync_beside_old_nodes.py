@@ -8,8 +8,8 @@ from sync_world import running_world
 from system.together.test_newer_data import fail_over
 from three_nodes import until
 
-from kvorum.replication.copies import legacy
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import legacy
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas
 
 

@@ -20,9 +20,9 @@ from kvorum.core.features import Advertised, render_version_file, version_file_p
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.delivery import Deliveries
-from kvorum.replication.copies import failover
+from kvorum.replication.records import failover
+from kvorum.replication.records.reports import SyncState
 from kvorum.replication.sync import problems, source
-from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages

@@ -8,7 +8,7 @@ from sync_world import running_world
 from system.together.test_newer_data import fail_over
 from three_nodes import until
 
-from kvorum.replication.copies import failover
+from kvorum.replication.records import failover
 
 
 @pytest.mark.parametrize("points", [1, 2])

@@ -21,9 +21,9 @@ from kvorum.core.ids import VolumeId
 from kvorum.operations.migration import target as incoming
 from kvorum.operations.migration.sequence import Do
 from kvorum.operations.migration.source import Migration
-from kvorum.replication.copies import failover
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.point_snapshots import removal
+from kvorum.replication.records import failover
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer.target import Receiver
 

@@ -14,8 +14,8 @@ from kvorum.cluster.methods import votes
 from kvorum.core.ids import VolumeId
 from kvorum.guests.registry import config_path
 from kvorum.ha import closing
-from kvorum.replication.copies import primary
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records import primary
+from kvorum.replication.records.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
 
 

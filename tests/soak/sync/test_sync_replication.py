@@ -17,11 +17,11 @@ from kvorum.core.features import Advertised, render_version_file, version_file_p
 from kvorum.ha import closing
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.reports import SyncState
 from kvorum.replication.sync import problems, source
 from kvorum.replication.sync.problems import GuestsAlone
-from kvorum.replication.sync.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
 
 

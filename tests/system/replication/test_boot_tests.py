@@ -18,7 +18,7 @@ from kvorum.notifications import Event
 from kvorum.notifications.wording import notification
 from kvorum.replication.jobs import boot_tests
 from kvorum.replication.jobs.boot_tests import BootTests, Result, due, read_results
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 
 HOUR = 3600.0
 

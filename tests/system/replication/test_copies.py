@@ -22,8 +22,8 @@ from kvorum.operations.migration.options import MigrationOptions
 from kvorum.operations.migration.source import Migration, Services
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.copies.migration import ReplicaCopies
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 

@@ -27,15 +27,15 @@ from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.placement import offers
-from kvorum.replication.copies import failover, point_snapshots
+from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.announcement import Announcement
-from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.records import announcement, contents, failover
+from kvorum.replication.records.announcement import Announcement
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.contents import Announced, Needs
 from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.storages import StorageVolumes

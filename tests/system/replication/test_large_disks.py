@@ -13,7 +13,7 @@ from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.interface import Identity
 from kvorum.replication.copies.spent_points import SpentPoints
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.replication.transfer.watch import ReplicaWatch

@@ -8,9 +8,9 @@ from three_nodes import ThreeNodes
 from work_done import lines_run
 
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.target import Receiver
 
 

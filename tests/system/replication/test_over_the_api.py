@@ -19,13 +19,12 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Peers
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointsInTime
-from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.record import Failover, Record
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import points
 from kvorum.replication.methods.job_list import ReplicationId
-from kvorum.replication.transfer import contents
+from kvorum.replication.records import contents, failover, legacy, primary
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.record import Failover, Record
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.server import pvedaemon

@@ -18,10 +18,10 @@ from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
 from kvorum.guests.vm_config import VmConfig
 from kvorum.replication.copies.clone import clone
-from kvorum.replication.copies.numbering import Numbering
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.numbering import Numbering
+from kvorum.replication.records.replica import Point, Replica, completed, find_point, space
 from kvorum.replication.transfer import rollback as rollbacks
-from kvorum.replication.transfer.replica import Point, Replica, completed, find_point, space
 from kvorum.replication.transfer.rollback import Rollback
 
 JOB = "local: 100-0\n\ttarget n2\n\tpoints 3\n"

@@ -30,9 +30,9 @@ from kvorum.guests.gate.kinds import Disks
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time.points import PointDisk, PointsInTime
 from kvorum.operations.point_in_time.running import BACKUP
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
 
 NO_JOB, ASYNC, SYNC = "no-job", "async", "sync"
 JOB, OWN = "100-0", "/kvorum/nodes/NODE"

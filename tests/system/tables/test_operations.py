@@ -39,9 +39,9 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.vm import runner as vm_runner
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
 from kvorum.operations.snapshots import memory, quiesce
-from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import jobs
 from kvorum.store import Rename
 from kvorum.tasks import TaskRunner
 

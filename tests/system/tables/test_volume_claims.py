@@ -32,12 +32,12 @@ from kvorum.operations.migration.request import Request
 from kvorum.operations.migration.target import Incoming
 from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.operations.volumes.unfinished import Note, Unfinished
-from kvorum.replication.copies import legacy, primary
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.last_state import LastState
-from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import legacy, primary
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageKind, Storages
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim

@@ -23,7 +23,7 @@ from kvorum.guests.registry import Registry
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.point_in_time import PointDisk, PointsInTime
-from kvorum.replication.transfer.migration import ReplicaCopies
+from kvorum.replication.copies.migration import ReplicaCopies
 
 # ruff: noqa: F811
 

@@ -21,7 +21,7 @@ from kvorum.ha.settings.changes import read_status
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.qmp import Monitor
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.storage.images import operations
 

@@ -7,7 +7,7 @@ from sync_world import JOB, running_world
 from three_nodes import until
 
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.replication.jobs.config import FILE, changed
+from kvorum.replication.records.config import FILE, changed
 
 PATH = f"/cluster/replication/{JOB}"
 

@@ -13,13 +13,14 @@ from three_nodes import ThreeNodes, until
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests.registry import config_path
 from kvorum.ha.status import reports
-from kvorum.replication.copies import clone, failover, off_nodes
+from kvorum.replication.copies import clone, off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter
-from kvorum.replication.jobs.config import FILE, jobs
-from kvorum.replication.jobs.freshness_reader import ERRORS_KEY
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records import failover
+from kvorum.replication.records.config import FILE, jobs
+from kvorum.replication.records.freshness_reader import ERRORS_KEY
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete
 

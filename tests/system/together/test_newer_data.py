@@ -15,11 +15,11 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.guests import disk_ids
 from kvorum.guests.registry import config_path
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.problems import find_problems
 from kvorum.replication.jobs import doubts
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.source import Sender
 from kvorum.storage import Storages
 from kvorum.store import Delete, Write

@@ -12,9 +12,9 @@ from three_nodes import until
 from typical_guest import FLAT_OUT, TypicalGuest
 
 from kvorum.qemu import block_nodes
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.runner import Runner
+from kvorum.replication.records import verified
+from kvorum.replication.records.config import jobs
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, 
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.services import ServiceControl
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/cluster/protect"

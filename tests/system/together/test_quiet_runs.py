@@ -14,9 +14,9 @@ from typical_guest import TypicalGuest, qemu_img
 
 from kvorum.core.ids import VolumeId
 from kvorum.operations.point_in_time import PointsInTime
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import JobLog, Runner
+from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 

@@ -16,7 +16,7 @@ from three_nodes import DEADLINE_S, ThreeNodes, until
 from kvorum.blocks import nbd
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync import starts
 from kvorum.replication.transfer.target import Receiver
 

@@ -17,11 +17,11 @@ from kvorum.cluster.methods import adoption, votes
 from kvorum.cluster.methods.models import Expected
 from kvorum.core.errors import DeadlineExceeded
 from kvorum.interface import Context, Identity, Services
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.record import Copy, Record, Role, Sync
-from kvorum.replication.jobs.freshness import Mark, mark_path
-from kvorum.replication.jobs.freshness_reader import read_mark
+from kvorum.replication.records import primary
+from kvorum.replication.records.freshness import Mark, mark_path
+from kvorum.replication.records.freshness_reader import read_mark
+from kvorum.replication.records.record import Copy, Record, Role, Sync
 from kvorum.store import Member, Membership, Store, Write
 
 NODES = (Member("n1", 1, "", online=False), Member("n2", 2, "", online=True))

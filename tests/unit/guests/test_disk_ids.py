@@ -13,8 +13,8 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.guests import disk_ids
 from kvorum.guests.registry import Registry
 from kvorum.guests.vm_config import VmConfig
-from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.records import contents
+from kvorum.replication.records.contents import Announced
 from kvorum.store import Delete, Member, Membership, edit_files
 
 DISK, OTHER = "local:100/vm-100-disk-0.raw", "fast:vm-100-disk-0"

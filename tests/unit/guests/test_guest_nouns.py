@@ -18,9 +18,9 @@ from kvorum.guests.fit import Node, Way
 from kvorum.ha.status import failures
 from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Refused
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import primary
+from kvorum.replication.records.record import Refused
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.transfer.storages import ReplicaClaims
 
 VM_WORDS = re.compile(r"\bVM [{%]|\b[Tt]he VM\b|\bqm [a-z]")

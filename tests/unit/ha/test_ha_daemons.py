@@ -50,7 +50,7 @@ from kvorum.ha.status import reports
 from kvorum.ha.status.problems import watchdog_problems
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import TaskLog
-from kvorum.replication.transfer import announcement
+from kvorum.replication.records import announcement
 from kvorum.store import Delete, Expect, Operation, Store, node_versions
 
 Patch = pytest.MonkeyPatch

@@ -42,7 +42,7 @@ from kvorum.placement.affinity import Constraints
 from kvorum.placement.board import Board, Prefer, Scheduler
 from kvorum.placement.guest import Demands, Guest
 from kvorum.placement.rules import judge
-from kvorum.replication.transfer import announcement, contents
+from kvorum.replication.records import announcement, contents
 
 
 @pytest.mark.parametrize("seed", range(150))

@@ -23,8 +23,8 @@ from kvorum.ha.outlook.gap_watch import GapWatch
 from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
 from kvorum.ha.outlook.protection import Gap, Gaps, Kind
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.sync.reports import Report, SyncState
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.reports import Report, SyncState
 from kvorum.store import Member, Membership
 
 DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"

@@ -29,8 +29,8 @@ from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
-from kvorum.replication.copies import failover, legacy
-from kvorum.replication.copies.record import Failover
+from kvorum.replication.records import failover, legacy
+from kvorum.replication.records.record import Failover
 from kvorum.store import Member, Membership
 from kvorum.tasks import TaskRecord
 from kvorum.tasks.cluster_tasks import KEY as TASKS

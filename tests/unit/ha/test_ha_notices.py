@@ -10,8 +10,8 @@ from memory_store import MemoryStore
 from kvorum.ha.status import notices
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Failover, Record
+from kvorum.replication.records import primary
+from kvorum.replication.records.record import Failover, Record
 from kvorum.store import MakeDirectory
 
 

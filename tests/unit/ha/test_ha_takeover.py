@@ -21,10 +21,9 @@ from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts, Lock, Takeover
 from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import Disarm, ManagerStatus, Node, NodeState, Request, Resource, State, Status
-from kvorum.replication.copies import failover, legacy, primary
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.records import announcement, contents, failover, legacy, primary
+from kvorum.replication.records.contents import Announced
+from kvorum.replication.records.record import Failover
 from kvorum.store import MakeDirectory, Operation, Rename, Write
 
 FROM, TO = "nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf"

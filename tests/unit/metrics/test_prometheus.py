@@ -30,8 +30,8 @@ from kvorum.metrics import collector, lines, rationed, states, tables
 from kvorum.problems import report
 from kvorum.protection import backup_lists, verdict_reader
 from kvorum.protection.backup_lists import BackupList, Entry
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.server.pveproxy import proxy_services
 
 RULES = Path(__file__).parents[3] / "packaging/prometheus-alerts.yml"

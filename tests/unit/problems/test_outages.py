@@ -23,7 +23,7 @@ from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.matching import targets_of
 from kvorum.notifications.model import Notification
 from kvorum.problems import returns
-from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY
+from kvorum.replication.records.freshness_reader import CATCH_UP_KEY
 
 GUEST = Object.guest(100)
 UNPROTECTED = entry("ha-unprotected", GUEST, vmid=100, cause="replica")

@@ -20,7 +20,7 @@ from kvorum.placement.model import Usage
 from kvorum.protection import verdict
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
 from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
 
 GIB, NOW = 1 << 30, time.mktime((2026, 3, 13, 12, 0, 0, 0, 0, -1))

@@ -23,8 +23,8 @@ from kvorum.protection.layout import Layout, layout_of
 from kvorum.protection.methods.verdicts import row_of
 from kvorum.protection.verdict import Code, Facts, Ha, Job, Level, Verdict, judge
 from kvorum.protection.wording import SENTENCES, brief, sentence
-from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
-from kvorum.replication.sync.reports import Report, SyncState
+from kvorum.replication.records.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.records.reports import Report, SyncState
 from kvorum.storage import StorageConfig, Volume
 from kvorum.storage.model import Verification
 from kvorum.store import VALUE_BYTES

@@ -10,12 +10,12 @@ import msgspec
 from memory_store import MemoryStore
 
 from kvorum.replication.copies.failover_runner import Failovers
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.problems import unannounced
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.announcement import Announcement
-from kvorum.replication.transfer.contents import Announced
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import announcement, contents
+from kvorum.replication.records.announcement import Announcement
+from kvorum.replication.records.contents import Announced
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.store import VALUE_BYTES
 
 

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvorum.guests.status.statistics import GuestRecord
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 from kvorum.replication.transfer import priority
 
 MUCH = 100 << 20

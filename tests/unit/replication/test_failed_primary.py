@@ -8,8 +8,8 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.replication.copies.failed_primary import FailedPrimaries
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
 
 
 async def test_a_recovery_names_the_disks_that_stay_behind(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,6 @@ from dataclasses import replace
 
 import msgspec
 
-from kvorum.replication.copies import failover
 from kvorum.replication.copies.failover_steps import (
     ATTEMPTS,
     LONGEST_PAUSE_S,
@@ -17,7 +16,8 @@ from kvorum.replication.copies.failover_steps import (
     next_step,
     refused,
 )
-from kvorum.replication.copies.record import Failover, Record
+from kvorum.replication.records import failover
+from kvorum.replication.records.record import Failover, Record
 
 NODES = ("n1", "n2", "n3")
 BEGUN = Failover(vmid=100, job="100-0", source="n1", target="n2", at=1.0, lost_s=2.0)

@@ -8,18 +8,17 @@ from memory_store import MemoryStore
 
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
-from kvorum.replication.copies import failover, legacy
-from kvorum.replication.jobs.age_limit import is_too_old
-from kvorum.replication.jobs.freshness import Freshness, Mark, Neglect, Unusable
-from kvorum.replication.jobs.freshness_reader import (
+from kvorum.replication.records import announcement, contents, failover, legacy
+from kvorum.replication.records.age_limit import is_too_old
+from kvorum.replication.records.freshness import Freshness, Mark, Neglect, Unusable
+from kvorum.replication.records.freshness_reader import (
     ERRORS_KEY,
     FreshnessReader,
     encode_errors,
     mark_path,
     read_mark,
 )
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.store import Member, Membership, Write
 
 AT = 1_800_000_000.0

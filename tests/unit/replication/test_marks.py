@@ -11,8 +11,8 @@ from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import config_path
-from kvorum.replication.jobs.freshness_reader import read_mark
 from kvorum.replication.jobs.marks import Marks
+from kvorum.replication.records.freshness_reader import read_mark
 
 START = Operation(Kind.START, 100, Origin.USER)
 

@@ -25,14 +25,14 @@ from kvorum.guests.registry import Registry
 from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.jobs.config import FILE
 from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES
 from kvorum.replication.jobs.requirements import Requirements
 from kvorum.replication.jobs.runner import JobLog, Runner
 from kvorum.replication.methods import job_list, jobs
 from kvorum.replication.methods.job_list import CreateParameters, ReplicationId
 from kvorum.replication.methods.jobs import DeleteParameters, UpdateParameters
-from kvorum.replication.transfer import replica
+from kvorum.replication.records import replica
+from kvorum.replication.records.config import FILE
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent
 from kvorum.storage import Storages

@@ -1,6 +1,6 @@
 """Tests when a restore point only gets a later time."""
 
-from kvorum.replication.transfer.replica import UNDO_S, Point, Replica, renewed
+from kvorum.replication.records.replica import UNDO_S, Point, Replica, renewed
 
 
 def test_the_point_that_undoes_a_rollback_asks_for_a_real_run_only_when_it_expires():

@@ -15,13 +15,17 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
 from kvorum.notifications import outages
 from kvorum.replication.jobs import notice, schedule
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.problems import NO_REPLICA_S, CatchUps, OutdatedReplicas, find_problems
 from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.sync import reports
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import announcement, contents, reports
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import (
+    CATCH_UP_KEY,
+    ERRORS_KEY,
+    FreshnessReader,
+    encode_errors,
+)
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.store import Member, Membership
 
 

@@ -19,8 +19,8 @@ from kvorum.interface import Services
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication import service
 from kvorum.replication.jobs.following import Follower
-from kvorum.replication.transfer import announcement
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import announcement
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.transfer.target import Receiver
 
 

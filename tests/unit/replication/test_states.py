@@ -9,15 +9,15 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.guests import disk_ids
-from kvorum.replication.copies import failover, legacy, primary
 from kvorum.replication.copies.last_state import LastState
-from kvorum.replication.copies.numbering import Numbering
-from kvorum.replication.copies.primary import FailoverClaims
 from kvorum.replication.copies.problems import find_problems
-from kvorum.replication.copies.record import Copy, Record, Role, Sync
-from kvorum.replication.copies.states import MAX_TIMELINES, History, Relation, relation
 from kvorum.replication.copies.survey import Holding, KeptCopy, Survey
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import failover, legacy, primary
+from kvorum.replication.records.numbering import Numbering
+from kvorum.replication.records.primary import FailoverClaims
+from kvorum.replication.records.record import Copy, Record, Role, Sync
+from kvorum.replication.records.replica import Point, Replica
+from kvorum.replication.records.states import MAX_TIMELINES, History, Relation, relation
 
 DISK = "local:100/vm-100-disk-0.qcow2"
 ENTRY = {"vmid": 100, "job": "100-0", "lost_s": 5.0, "settled": True, "volumes": {"scsi0": DISK}}

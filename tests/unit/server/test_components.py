@@ -24,8 +24,7 @@ from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.metrics import configuration
-from kvorum.replication.copies import primary
-from kvorum.replication.jobs import config, freshness
+from kvorum.replication.records import config, freshness, primary
 from kvorum.rolling import record
 from kvorum.server.activation import Components
 from kvorum.server.cluster_files import CLUSTER_FILES

@@ -44,7 +44,7 @@ from kvorum.network.vnets import forwards as vnet_forwards
 from kvorum.network.vnets import model as vnet_model
 from kvorum.notifications.configuration import Configuration
 from kvorum.operations.vm.images import catalogue
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.config import StorageConfig
 from kvorum.store import Edit, Member, Membership, Store

@@ -23,7 +23,7 @@ from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.vm_config import VmConfig
 from kvorum.moving.archive import Archive
 from kvorum.network.vnets import config, stored
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.settings import adoption, keys, members, record, saving, shelves, ways
 from kvorum.settings.shelves import Name

@@ -23,11 +23,11 @@ from kvorum.ha.methods import groups as ha_groups
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
-from kvorum.replication.copies.primary import Branch, Move
 from kvorum.replication.copies.promotion import commit
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.methods import jobs as replication_jobs
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.primary import Branch, Move
+from kvorum.replication.records.record import Failover
 from kvorum.storage import Storages
 from kvorum.storage.methods import storages
 from kvorum.store import Delete, Edit, Expect, Member, Membership, Operation, edit_file, edit_files

@@ -35,7 +35,7 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import ClusterLog, Severity, Store
 
 

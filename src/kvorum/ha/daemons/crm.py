@@ -51,8 +51,8 @@ from kvorum.ha.settings.config import FENCING, RESOURCES, nodes_requiring_agent
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
 from kvorum.placement import offers
-from kvorum.replication.copies import off_nodes, primary
-from kvorum.replication.transfer import announcement
+from kvorum.replication.copies import off_nodes
+from kvorum.replication.records import announcement, primary
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)

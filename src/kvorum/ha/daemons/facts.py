@@ -32,8 +32,8 @@ from kvorum.ha.status.reports import LrmReport, failed_disks
 from kvorum.placement.affinity import obey_group
 from kvorum.placement.board import Scheduler
 from kvorum.placement.model import NOTHING, Usage
-from kvorum.replication.jobs import first_sync
-from kvorum.replication.jobs.age_limit import limit_for
+from kvorum.replication.records import first_sync
+from kvorum.replication.records.age_limit import limit_for
 from kvorum.store import File, Store
 from kvorum.store.options import cluster_option
 

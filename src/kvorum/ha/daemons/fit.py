@@ -20,7 +20,7 @@ from kvorum.placement import offers
 from kvorum.placement.guest import Demands, Guest, needs_of
 from kvorum.placement.model import Fit
 from kvorum.placement.rules import judge
-from kvorum.replication.transfer import announcement, carried, contents
+from kvorum.replication.records import announcement, carried, contents
 from kvorum.store import File, Store
 
 _NO_OFFER = Offer()

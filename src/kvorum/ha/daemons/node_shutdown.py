@@ -32,9 +32,9 @@ from kvorum.ha.settings.changes import read_file, read_status
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.ordered import WORKERS, walk
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader, read_mark
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records.config import Job, jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader, read_mark
+from kvorum.replication.records.reports import SyncState
 from kvorum.store import Delete, Store, Write
 from kvorum.tasks import TaskRunner
 

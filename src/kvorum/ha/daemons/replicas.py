@@ -26,13 +26,11 @@ from kvorum.guests.registry import Registry, lock_of
 from kvorum.ha.manager.round import Lock, Takeover
 from kvorum.ha.manager.sentences import loss_clause
 from kvorum.ha.model import Event, sid_of, vmid_of
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs import age_limit
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer import announcement, carried, contents
-from kvorum.replication.transfer.contents import Announced, Needs
-from kvorum.replication.transfer.replica import same_guest
+from kvorum.replication.records import age_limit, announcement, carried, contents, failover, primary
+from kvorum.replication.records.contents import Announced, Needs
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import same_guest
 from kvorum.store import Edit, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"

@@ -24,7 +24,7 @@ from kvorum.ha.settings.config import members
 from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.placement.affinity import Constraints
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.store import File, Store
 
 

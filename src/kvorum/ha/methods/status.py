@@ -29,9 +29,9 @@ from kvorum.ha.status.overview import Facts, overview
 from kvorum.ha.status.overview import Row as StatusRow
 from kvorum.ha.status.reports import crm_reports, lrm_reports
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
-from kvorum.replication.copies import failover
-from kvorum.replication.jobs.freshness import NO_RUNS
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records import failover
+from kvorum.replication.records.freshness import NO_RUNS
+from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
 from kvorum.store.node_versions import old_manager_message
 from kvorum.store.options import cluster_option

@@ -22,8 +22,8 @@ from kvorum.ha.outlook.protection import Gap, Gaps
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import Context
-from kvorum.replication.jobs.freshness import Unusable
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records.freshness import Unusable
+from kvorum.replication.records.reports import SyncState
 from kvorum.store import File, Store
 
 log = logging.getLogger(__name__)

@@ -35,9 +35,9 @@ from kvorum.ha.outlook.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer import announcement
+from kvorum.replication.records import announcement
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import File, Store
 
 DEVICE_KEY = "ha-qdevice"

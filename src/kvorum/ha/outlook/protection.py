@@ -21,8 +21,8 @@ from kvorum.ha.outlook.node_loss import Loss
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
-from kvorum.replication.jobs.freshness import Freshness, Neglect
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records.freshness import Freshness, Neglect
+from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
 
 _ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})

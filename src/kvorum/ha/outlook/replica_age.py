@@ -15,8 +15,8 @@ from kvorum.guests.registry import owners
 from kvorum.ha.model import Request, Resource, label_of, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file
-from kvorum.replication.jobs.age_limit import span
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.age_limit import span
+from kvorum.replication.records.config import jobs
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 from kvorum.tasks.schedule import next_run

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from kvorum.ha.manager.crm import Owner, Transaction
 from kvorum.ha.manager.round import Decisions, Takeover
 from kvorum.ha.model import FailedDisk, Resource
-from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.records import contents
+from kvorum.replication.records.contents import Announced, Needs
 
 if TYPE_CHECKING:
     from kvorum.ha.simulate.host import Host

@@ -13,7 +13,7 @@ from kvorum.ha.manager.status_file import FILE, parse_status
 from kvorum.ha.model import MOVING, ManagerStatus, NodeState, State, Status, label_of, vmid_of
 from kvorum.notifications import Event, outages
 from kvorum.notifications.conditions import Conditions
-from kvorum.replication.copies import failover
+from kvorum.replication.records import failover
 from kvorum.store import File, Store
 
 GATHER_S = 60.0

@@ -29,7 +29,7 @@ from kvorum.ha.model import (
 from kvorum.ha.outlook.protection import Gap, Kind
 from kvorum.ha.status.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.interface import Opaque
-from kvorum.replication.copies.record import Failover
+from kvorum.replication.records.record import Failover
 
 
 class MaintenanceRow(TypedDict):

@@ -14,11 +14,11 @@ from typing import NotRequired, TypedDict
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import owners
 from kvorum.ha.status.guest_states import GuestStates
-from kvorum.replication.copies import failover
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs.config import Job, jobs, jobs_of
-from kvorum.replication.jobs.freshness import Freshness, Neglect, Unusable
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import failover
+from kvorum.replication.records.config import Job, jobs, jobs_of
+from kvorum.replication.records.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.record import Failover
 from kvorum.storage import StorageConfig
 from kvorum.storage.config import FILE as STORAGES
 from kvorum.store import Store

@@ -38,7 +38,7 @@ from kvorum.protection.setup.model import (
     Step,
 )
 from kvorum.protection.verdict import Level, Statement, worst
-from kvorum.replication.jobs.config import SYNC, Job
+from kvorum.replication.records.config import SYNC, Job
 from kvorum.storage import prune
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import shortage

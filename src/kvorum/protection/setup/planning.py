@@ -38,8 +38,8 @@ from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surv
 from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
 from kvorum.protection.verdict import Statement
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.replication.jobs import config as replication
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records import config as replication
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage

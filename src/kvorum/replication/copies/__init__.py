@@ -1,1 +1,1 @@
-"""Records which copy of a guest's disks is the primary, and promotes other copies."""
+"""Promotes a copy of a guest's disks, and keeps what a promotion leaves behind."""

@@ -14,11 +14,11 @@ from kvorum.core.task_lines import detail, result
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, primary
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.survey import KeptCopy, Survey
-from kvorum.replication.transfer.replica import ROLLBACK_LOCK, Replica
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.replica import ROLLBACK_LOCK, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages

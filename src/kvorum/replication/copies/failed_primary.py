@@ -26,11 +26,11 @@ from kvorum.lifecycle import disk_faults
 from kvorum.lifecycle.disk_failures import DiskFailure, DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.jobs.age_limit import span
-from kvorum.replication.jobs.config import jobs_of
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.age_limit import span
+from kvorum.replication.records.config import jobs_of
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.messages import Disk
-from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.source import Sender
 
 GIVE_UP_S = 120.0

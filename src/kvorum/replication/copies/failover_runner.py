@@ -24,17 +24,17 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file, missing_folders
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, failover_steps, primary
+from kvorum.replication.copies import failover_steps
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.jobs.config import FILE, jobs, jobs_to_here
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.announcement import Announcement
-from kvorum.replication.transfer.contents import Announced
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import announcement, contents, failover, primary
+from kvorum.replication.records.announcement import Announcement
+from kvorum.replication.records.config import FILE, jobs, jobs_to_here
+from kvorum.replication.records.contents import Announced
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver

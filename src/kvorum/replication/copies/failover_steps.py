@@ -26,7 +26,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from kvorum.replication.copies.record import Failover
+from kvorum.replication.records.record import Failover
 
 ATTEMPTS = 3
 """How often a node tries its replica before it gives up. The next replica is older, so it loses more."""

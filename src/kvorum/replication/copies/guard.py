@@ -22,12 +22,13 @@ from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import path_on
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, off_nodes, primary
+from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.jobs.config import FILE, changed, jobs_of
-from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import FILE, changed, jobs_of
+from kvorum.replication.records.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.records.record import Failover
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.store import Edit, File, Store, edit_files
 

@@ -23,13 +23,13 @@ from kvorum.guests.configs import parse_config
 from kvorum.interface import Peers
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, off_nodes, primary
+from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.last_state import LastState, LastStates
-from kvorum.replication.copies.record import Record, Sync
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
-from kvorum.replication.jobs.config import jobs_of
-from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.replica import Point, Replica, same_guest, sealed, space
+from kvorum.replication.records import contents, failover, primary
+from kvorum.replication.records.config import jobs_of
+from kvorum.replication.records.record import Record, Sync
+from kvorum.replication.records.replica import Point, Replica, same_guest, sealed, space
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, identities
 from kvorum.storage.model import Stamp

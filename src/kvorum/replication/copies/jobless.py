@@ -7,9 +7,9 @@ import asyncio
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.registry import owners
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.store import Store
 

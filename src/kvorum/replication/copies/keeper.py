@@ -19,14 +19,15 @@ from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import failover, off_nodes, primary
+from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import Promoter
-from kvorum.replication.copies.record import Record, Refused
-from kvorum.replication.jobs.config import FILE, Job, jobs, jobs_of
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import failover, primary
+from kvorum.replication.records.config import FILE, Job, jobs, jobs_of
+from kvorum.replication.records.record import Record, Refused
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import identities

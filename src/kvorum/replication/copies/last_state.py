@@ -43,16 +43,15 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
-from kvorum.replication.copies import failover, legacy, primary
-from kvorum.replication.copies.primary import FailoverClaims
-from kvorum.replication.copies.record import LAST_STATE_NAME, Failover, Role, last_state_name
-from kvorum.replication.copies.states import Relation, State, relation
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
-from kvorum.replication.jobs.config import jobs_of, sync_job
-from kvorum.replication.transfer import carried
+from kvorum.replication.records import carried, failover, legacy, primary
+from kvorum.replication.records.config import jobs_of, sync_job
+from kvorum.replication.records.primary import FailoverClaims
+from kvorum.replication.records.record import LAST_STATE_NAME, Failover, Role, last_state_name
+from kvorum.replication.records.replica import PREFIX, Labels, Replica, same_guest
+from kvorum.replication.records.states import Relation, State, relation
 from kvorum.replication.transfer.messages import KEPT
-from kvorum.replication.transfer.replica import PREFIX, Labels, Replica, same_guest
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request

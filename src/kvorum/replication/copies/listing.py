@@ -6,13 +6,13 @@ from typing import cast
 
 from kvorum.guests import snapshot_tree as tree
 from kvorum.interface import Context
-from kvorum.replication.copies import primary, rights
+from kvorum.replication.copies import rights
 from kvorum.replication.copies.deletion import has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.row import CopyRow, Origin, Remark
 from kvorum.replication.copies.survey import REASONS, Holding, KeptCopy, Survey
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer import carried
+from kvorum.replication.records import carried, primary
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import ASIDE
 
 

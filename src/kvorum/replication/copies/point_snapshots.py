@@ -30,9 +30,9 @@ from kvorum.operations.snapshots.disks import present_disks
 from kvorum.placement import offers
 from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.transfer import carried, contents
-from kvorum.replication.transfer.replica import Point, Replica
+from kvorum.replication.records import carried, contents
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Storages
 from kvorum.store import Store

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.last_state import LastState, LastStates
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
-from kvorum.replication.jobs.config import sync_job
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import sync_job
 from kvorum.storage import Storages
 from kvorum.store import Store
 

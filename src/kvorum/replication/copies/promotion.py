@@ -38,7 +38,6 @@ from kvorum.operations.migration import history
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     across_failover,
@@ -47,14 +46,14 @@ from kvorum.replication.copies.point_snapshots import (
     with_lost_snapshots,
     with_points,
 )
-from kvorum.replication.copies.primary import Branch, Move
-from kvorum.replication.copies.record import Failover, Promotion, Record
-from kvorum.replication.copies.states import State
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness_reader import read_mark
-from kvorum.replication.transfer import carried, contents
-from kvorum.replication.transfer.carried import TPM
-from kvorum.replication.transfer.replica import Replica, with_labels
+from kvorum.replication.records import carried, contents, primary
+from kvorum.replication.records.carried import TPM
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness_reader import read_mark
+from kvorum.replication.records.primary import Branch, Move
+from kvorum.replication.records.record import Failover, Promotion, Record
+from kvorum.replication.records.replica import Replica, with_labels
+from kvorum.replication.records.states import State
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver

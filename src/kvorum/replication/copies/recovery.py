@@ -36,18 +36,16 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.names import claim_name
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.clone import Original, copy_volume
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import LocalCopy, Promoter
-from kvorum.replication.copies.record import Failover
 from kvorum.replication.copies.survey import KeptCopy, Survey
-from kvorum.replication.jobs import first_sync
-from kvorum.replication.jobs.age_limit import is_too_old, limit_for, lost_s, span
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.replica import PREFIX
+from kvorum.replication.records import contents, first_sync, primary
+from kvorum.replication.records.age_limit import is_too_old, limit_for, lost_s, span
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, names

@@ -20,10 +20,10 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.references import volume_references
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.disks import present_disks
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import removal
-from kvorum.replication.transfer.contents import read_shared_storages
-from kvorum.replication.transfer.replica import PREFIX
+from kvorum.replication.records import primary
+from kvorum.replication.records.contents import read_shared_storages
+from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages
 from kvorum.storage.images import qcow2_snapshots

@@ -14,10 +14,10 @@ from typing import Literal
 import msgspec
 
 from kvorum.core.guest_types import GuestType
-from kvorum.replication.copies.record import NO_HISTORY
-from kvorum.replication.copies.states import History, State
-from kvorum.replication.jobs.age_limit import span
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.age_limit import span
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.record import NO_HISTORY
+from kvorum.replication.records.states import History, State
 from kvorum.storage.model import Stamp
 
 DISKS = "disks"

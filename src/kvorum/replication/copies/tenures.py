@@ -21,9 +21,9 @@ from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.fit import local_disks
 from kvorum.guests.gate import Kind
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.states import History
-from kvorum.replication.transfer.contents import read_shared_storages, uuid_of
+from kvorum.replication.records import primary
+from kvorum.replication.records.contents import read_shared_storages, uuid_of
+from kvorum.replication.records.states import History
 from kvorum.storage import identities
 
 log = logging.getLogger(__name__)

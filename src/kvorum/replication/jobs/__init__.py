@@ -1,1 +1,1 @@
-"""Schedules and runs the replication jobs, and tells how fresh their replicas are."""
+"""Schedules and runs the replication jobs."""

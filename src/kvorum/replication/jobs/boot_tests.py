@@ -33,7 +33,7 @@ from kvorum.operations.destroy import Removal
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
-from kvorum.replication.jobs.config import FILE, NO_BOOT_TEST, Job, jobs, jobs_to_here
+from kvorum.replication.records.config import FILE, NO_BOOT_TEST, Job, jobs, jobs_to_here
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store

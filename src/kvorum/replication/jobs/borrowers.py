@@ -19,8 +19,8 @@ from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.point_in_time.operations import possible_drives
-from kvorum.replication.jobs.config import jobs
 from kvorum.replication.jobs.marks import Marks
+from kvorum.replication.records.config import jobs
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import bitmap_prefix, replicated

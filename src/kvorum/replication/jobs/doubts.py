@@ -14,10 +14,10 @@ from collections.abc import Collection
 import msgspec
 
 from kvorum.core.reconciler import Reconciler
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Record
-from kvorum.replication.jobs.freshness import MARKS, Mark, mark_path
-from kvorum.replication.jobs.freshness_reader import read_mark
+from kvorum.replication.records import primary
+from kvorum.replication.records.freshness import MARKS, Mark, mark_path
+from kvorum.replication.records.freshness_reader import read_mark
+from kvorum.replication.records.record import Record
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import node_versions
 

@@ -28,14 +28,14 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
-from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.borrowers import Borrowers
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.jobs.freshness import Freshness, Unusable
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.marks import Marks
+from kvorum.replication.records import carried, contents, verified
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.freshness import Freshness, Unusable
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync.source import Sessions
-from kvorum.replication.transfer import carried, contents, renewal
+from kvorum.replication.transfer import renewal
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sender, Sent, replicated
 from kvorum.storage import Storages

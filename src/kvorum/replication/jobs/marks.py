@@ -15,8 +15,8 @@ import msgspec
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.registry import config_file, path_on
-from kvorum.replication.jobs.freshness import Mark, mark_path
-from kvorum.replication.jobs.freshness_reader import read_mark
+from kvorum.replication.records.freshness import Mark, mark_path
+from kvorum.replication.records.freshness_reader import read_mark
 from kvorum.store import Edit, Store, edit_files
 
 _REWIND = frozenset({Kind.ROLLBACK, Kind.RESTORE})

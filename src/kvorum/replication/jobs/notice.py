@@ -9,7 +9,7 @@ import time
 
 from kvorum.notifications import Event
 from kvorum.replication.jobs import schedule
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 
 NOTIFY_AT_FAILURES = 4
 """The number of consecutive failures at which a notification is sent.

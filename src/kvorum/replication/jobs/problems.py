@@ -9,12 +9,12 @@ from kvorum.core.guest_types import GuestType, common_noun
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import containers, owners
 from kvorum.notifications import Event, outages
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness import NO_RUNS, Freshness, Neglect, Unusable
-from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, FreshnessReader
-from kvorum.replication.sync import reports
-from kvorum.replication.sync.reports import SyncState
-from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.records import reports
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.contents import Announced
+from kvorum.replication.records.freshness import NO_RUNS, Freshness, Neglect, Unusable
+from kvorum.replication.records.freshness_reader import CATCH_UP_KEY, FreshnessReader
+from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
 
 NO_REPLICA_S = 3600.0

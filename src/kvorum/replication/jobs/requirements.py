@@ -13,9 +13,9 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
-from kvorum.replication.jobs.age_limit import span
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.records.age_limit import span
+from kvorum.replication.records.config import Job, jobs
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import Storages

@@ -27,13 +27,9 @@ from kvorum.core.waiting import until_first
 from kvorum.guests.registry import Registry, config_file
 from kvorum.notifications import outages
 from kvorum.operations.point_in_time import PointsInTime
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.failover import pending
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs import notice, schedule
-from kvorum.replication.jobs.config import FILE, Job, jobs, without
 from kvorum.replication.jobs.following import Follower
-from kvorum.replication.jobs.freshness_reader import CATCH_UP_KEY, ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs.schedule import (
     Changed,
     Configured,
@@ -44,6 +40,15 @@ from kvorum.replication.jobs.schedule import (
     State,
     TargetBack,
     Tick,
+)
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import FILE, Job, jobs, without
+from kvorum.replication.records.failover import pending
+from kvorum.replication.records.freshness_reader import (
+    CATCH_UP_KEY,
+    ERRORS_KEY,
+    FreshnessReader,
+    encode_errors,
 )
 from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.source import Sent, bitmap_prefix

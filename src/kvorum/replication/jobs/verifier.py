@@ -20,11 +20,11 @@ from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.schedule import FIRST_RETRY_S
+from kvorum.replication.records import verified
+from kvorum.replication.records.config import FILE, Job, jobs, sync_job
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.comparison import packed_within
 from kvorum.replication.transfer.source import Sender, bitmap_prefix

@@ -23,7 +23,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.formats import ScheduleOrNever
 from kvorum.interface.result_schema import Marked
-from kvorum.replication.jobs.config import FILE, GUARDS
+from kvorum.replication.records.config import FILE, GUARDS
 from kvorum.store import Store
 
 Row = dict[str, object]

@@ -28,19 +28,6 @@ from kvorum.interface import (
 )
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.jobs import first_sync
-from kvorum.replication.jobs.config import (
-    FILE,
-    NO_BOOT_TEST,
-    NO_SYNC,
-    SYNC,
-    changed,
-    jobs,
-    jobs_of,
-    sync_job,
-    without,
-)
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.requirements import check_storage
 from kvorum.replication.methods.job_list import (
     BootTest,
@@ -56,7 +43,20 @@ from kvorum.replication.methods.job_list import (
     Verify,
     job_row,
 )
-from kvorum.replication.sync import obstacles, trims
+from kvorum.replication.records import first_sync, obstacles
+from kvorum.replication.records.config import (
+    FILE,
+    NO_BOOT_TEST,
+    NO_SYNC,
+    SYNC,
+    changed,
+    jobs,
+    jobs_of,
+    sync_job,
+    without,
+)
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.sync import trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages

@@ -11,8 +11,9 @@ from kvorum.interface import (
     NoParameters,
     method,
 )
-from kvorum.replication.copies import last_state_ids, primary
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
+from kvorum.replication.copies import last_state_ids
+from kvorum.replication.records import primary
+from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.storage.rights import covers_earlier_vms
 
 

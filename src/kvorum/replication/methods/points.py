@@ -30,10 +30,10 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.jobs.config import Job, jobs
 from kvorum.replication.methods.copies import COPY_ID, NewVmParameters, new_vm
 from kvorum.replication.methods.job_list import JobId, ReplicationId, job_row
 from kvorum.replication.methods.receiving import PointRow
+from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender

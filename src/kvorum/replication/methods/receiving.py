@@ -11,9 +11,9 @@ from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, W
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.methods.job_list import JobId
+from kvorum.replication.records.replica import Replica, space
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.messages import Change
-from kvorum.replication.transfer.replica import Replica, space
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.vm.synchronous.graph import node_obstacle

@@ -33,15 +33,15 @@ from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.recovery import Recoveries
-from kvorum.replication.jobs import verified
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness import NO_RUNS, Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
 from kvorum.replication.methods.job_list import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
-from kvorum.replication.sync.reports import SyncState
+from kvorum.replication.records import verified
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness import NO_RUNS, Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.reports import SyncState
 from kvorum.replication.transfer.progress import reporting
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver

@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterator, Sequence
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import owners
 from kvorum.notifications import Event
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.jobs.freshness import Freshness
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.sync.reports import Report, SyncState
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.freshness import Freshness
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.reports import Report, SyncState
 from kvorum.store import Store
 
 ALONE_S = 60.0

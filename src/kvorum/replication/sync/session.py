@@ -18,9 +18,9 @@ from kvorum.guests.registry import path_on
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.sync_nodes import Endpoint
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Refused, Sync
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.record import Refused, Sync
 from kvorum.replication.sync import protocol
 from kvorum.replication.sync.protocol import State, Step
 from kvorum.replication.transfer.source import Sender, bitmap_prefix

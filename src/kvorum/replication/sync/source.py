@@ -34,17 +34,16 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes
 from kvorum.qemu.guest import RunningGuest
-from kvorum.replication.copies import primary
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import FILE, Job, jobs, sync_job
-from kvorum.replication.jobs.freshness_reader import FreshnessReader
-from kvorum.replication.sync import obstacles, reports, starts
+from kvorum.replication.records import obstacles, primary, reports, verified
+from kvorum.replication.records.config import FILE, Job, jobs, sync_job
+from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import Replica
+from kvorum.replication.records.reports import Report, SyncState
+from kvorum.replication.sync import starts
 from kvorum.replication.sync.protocol import Entry
-from kvorum.replication.sync.reports import Report, SyncState
 from kvorum.replication.sync.session import Base, Session
 from kvorum.replication.sync.trims import Trims
 from kvorum.replication.transfer.renewal import tpm_digest
-from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import InSync, MustLeave, Sender, Sent, bitmap_prefix, replicated
 from kvorum.storage import Storages

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import primary
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.sync.obstacles import session_keys
+from kvorum.replication.records import primary, verified
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.sync.session import Base
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 

@@ -16,7 +16,7 @@ from kvorum.guests.config import Disk
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import TRIM_S, GuestManager
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 
 
 class Trims:

@@ -21,8 +21,8 @@ from kvorum.guests.disk_ids import Ids
 from kvorum.operations.migration.copies import Copy, LeavesSync, Turn
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.qemu.sync_nodes import Endpoint
-from kvorum.replication.copies import primary
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.old_disks import NewReplica, has_snapshots
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages

@@ -18,9 +18,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.operations.volumes.names import claim_name
-from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.records.carried import TPM
+from kvorum.replication.records.replica import PREFIX, Replica
 from kvorum.replication.transfer.messages import KEPT
-from kvorum.replication.transfer.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kvorum.replication.transfer.replica import Labels, Replica
+from kvorum.replication.records.replica import Labels, Replica
 from kvorum.storage.model import Stamp
 
 KEPT = "kept"

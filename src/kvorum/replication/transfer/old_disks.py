@@ -21,10 +21,9 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.operations.snapshots.states import copy_snapshots, open_state
 from kvorum.operations.volumes.unfinished import Departure
-from kvorum.replication.copies import primary
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.contents import identity, read_shared_storages, uuid_of
-from kvorum.replication.transfer.replica import PREFIX, Labels, Point, Replica
+from kvorum.replication.records import carried, primary
+from kvorum.replication.records.contents import identity, read_shared_storages, uuid_of
+from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica
 from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver

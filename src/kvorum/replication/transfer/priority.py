@@ -13,7 +13,7 @@ from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.status.statistics import read_records
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 
 BUSY_BYTES_S = 256 << 10
 """A guest that reads and writes more is busy. A hard disk has little time left if the requests are small."""

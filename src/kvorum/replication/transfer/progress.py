@@ -15,8 +15,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
+from kvorum.replication.records.replica import Draft
 from kvorum.replication.transfer.comparison import Comparison, all_blocks, packed_within
-from kvorum.replication.transfer.replica import Draft
 
 DRAFT_S = 5.0
 _DRAFT_CHARACTERS = 128 << 10

@@ -15,8 +15,8 @@ from kvorum.operations.point_in_time.points import allocation
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.remote import connect_nbd
 from kvorum.qemu.transport.serving import Endpoint, serve_locally
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.comparison import LocalSide
-from kvorum.replication.transfer.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Source, Storages
 from kvorum.storage.images.protocol import has_file

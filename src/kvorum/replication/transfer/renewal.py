@@ -14,8 +14,8 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import running
 from kvorum.qemu.tracking.record import Changes
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.transfer.carried import TPM
+from kvorum.replication.records.carried import TPM
+from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.source import Sender, Sent, bitmap_prefix, replicated
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions

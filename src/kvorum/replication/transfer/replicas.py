@@ -23,10 +23,10 @@ from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.qemu.transport.serving import OpenVolumes
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer import replica as core
+from kvorum.replication.records import carried
+from kvorum.replication.records import replica as core
+from kvorum.replication.records.replica import Labels, Point, Replica
 from kvorum.replication.transfer.messages import KEPT, NO_SNAPSHOTS, Change, Disk, Snapshots
-from kvorum.replication.transfer.replica import Labels, Point, Replica
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import names
 from kvorum.storage.errors import NotADiskImage

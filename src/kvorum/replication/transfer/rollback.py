@@ -34,11 +34,10 @@ from kvorum.operations.point_in_time import Extent, PointDisk
 from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.transport.remote import connect_nbd
 from kvorum.qemu.transport.serving import Endpoint
-from kvorum.replication.copies import failover
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.transfer import contents
+from kvorum.replication.records import contents, failover
+from kvorum.replication.records.config import Job, jobs
+from kvorum.replication.records.replica import ROLLBACK_LOCK
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.replica import ROLLBACK_LOCK
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages

@@ -18,7 +18,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.registry import Registry
 from kvorum.operations.point_in_time import Extent, NbdError, PointDisk
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import Storages, statistics
 from kvorum.storage.errors import NoSpace

@@ -31,12 +31,12 @@ from kvorum.operations.rate import RateLimiter
 from kvorum.operations.snapshots.states import known_changes, open_state
 from kvorum.qemu.transport.remote import connect_nbd
 from kvorum.qemu.transport.serving import Endpoint, serve_locally
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.carried import START
+from kvorum.replication.records import carried
+from kvorum.replication.records.carried import START
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.replica import PREFIX, Labels
 from kvorum.replication.transfer.messages import KEPT, Change, NewVolume
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.replica import PREFIX, Labels
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import StorageError, Storages

@@ -36,13 +36,14 @@ from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.tracking.record import REPLICATION
 from kvorum.qemu.transport.remote import Connections
 from kvorum.qemu.transport.serving import Endpoint
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.descent import pass_on_doubt
-from kvorum.replication.copies.failover import LOCK
-from kvorum.replication.copies.numbering import Numbering
-from kvorum.replication.copies.states import State
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.transfer import carried
+from kvorum.replication.records import carried, primary
+from kvorum.replication.records.config import Job, jobs
+from kvorum.replication.records.contents import read_identity, read_shared_storages, uuid_of
+from kvorum.replication.records.descent import pass_on_doubt
+from kvorum.replication.records.failover import LOCK
+from kvorum.replication.records.numbering import Numbering
+from kvorum.replication.records.replica import Draft, Replica, Send, send_mode
+from kvorum.replication.records.states import State
 from kvorum.replication.transfer.comparison import (
     Comparison,
     LocalSide,
@@ -51,13 +52,11 @@ from kvorum.replication.transfer.comparison import (
     blocks_of,
     extents_of,
 )
-from kvorum.replication.transfer.contents import read_identity, read_shared_storages, uuid_of
 from kvorum.replication.transfer.messages import Disk, Snapshots
 from kvorum.replication.transfer.places import LARGE_BYTES, Places
 from kvorum.replication.transfer.priority import Priority
 from kvorum.replication.transfer.progress import Progress, Remainder
 from kvorum.replication.transfer.ranges import copy
-from kvorum.replication.transfer.replica import Draft, Replica, Send, send_mode
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender

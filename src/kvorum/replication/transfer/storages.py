@@ -23,8 +23,8 @@ from kvorum.guests.registry import config_file
 from kvorum.operations.migration import differences
 from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.transport.serving import serve_locally
-from kvorum.replication.copies import legacy
-from kvorum.replication.transfer.replica import PREFIX, Replica
+from kvorum.replication.records import legacy
+from kvorum.replication.records.replica import PREFIX, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import Source, StorageError, StorageKind, Storages

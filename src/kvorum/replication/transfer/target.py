@@ -29,19 +29,19 @@ from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Record, Role
-from kvorum.replication.copies.states import State
-from kvorum.replication.jobs.config import jobs
-from kvorum.replication.sync.obstacles import session_keys
-from kvorum.replication.sync.reserve import watch_reserve
-from kvorum.replication.sync.target import SessionHost
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.obstacles import session_keys
+from kvorum.replication.records.record import Record, Role
+from kvorum.replication.records.replica import PREFIX, Draft, Point, Replica, detoured, renewed
+from kvorum.replication.records.states import State
 from kvorum.replication.transfer.comparison import LocalSide, parse_query
 from kvorum.replication.transfer.disk_names import DiskNames
 from kvorum.replication.transfer.messages import NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.reading import Reading
-from kvorum.replication.transfer.replica import PREFIX, Draft, Point, Replica, detoured, renewed
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
+from kvorum.replication.transfer.reserve import watch_reserve
+from kvorum.replication.transfer.session_host import SessionHost
 from kvorum.replication.transfer.storages import has_slow_snapshots
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus

@@ -21,10 +21,10 @@ from kvorum.core.task_lines import result
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.interface import TaskLog
 from kvorum.operations.point_in_time import PointDisk, PointInTime
-from kvorum.replication.jobs.config import Job
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.replica import Replica, Send, send_mode
 from kvorum.replication.transfer.comparison import all_blocks, blocks_of
 from kvorum.replication.transfer.progress import time_left
-from kvorum.replication.transfer.replica import Replica, Send, send_mode
 from kvorum.replication.transfer.source import MIB, Sender, size_of
 
 SLOW_BYTES_S = 50 << 20

@@ -8,8 +8,8 @@ import contextlib
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler
-from kvorum.replication.jobs.config import FILE, jobs_to_here
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records.config import FILE, jobs_to_here
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Store
 

@@ -23,7 +23,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.jobs.config import jobs
+from kvorum.replication.records.config import jobs
 from kvorum.selftest import steps, task
 from kvorum.selftest.agent import Agent
 from kvorum.selftest.drill import find_obstacles

@@ -32,8 +32,8 @@ from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.settings.changes import COMMANDS
 from kvorum.interface import Context, Peers
-from kvorum.replication.copies import failover, legacy
-from kvorum.replication.copies.record import Failover
+from kvorum.replication.records import failover, legacy
+from kvorum.replication.records.record import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.rename_marker import RENAMING, listed_name

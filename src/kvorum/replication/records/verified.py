@@ -12,7 +12,7 @@ import msgspec
 from kvorum.core import lenient
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
-from kvorum.replication.jobs.config import Job, jobs
+from kvorum.replication.records.config import Job, jobs
 from kvorum.store import Edit, Store, edit_files
 from kvorum.tasks.schedule import next_run
 

@@ -28,13 +28,12 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry, missing_folders
-from kvorum.replication.copies import failover, legacy, states
-from kvorum.replication.copies import record as records
-from kvorum.replication.copies.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
-from kvorum.replication.copies.states import History, Relation, State
-from kvorum.replication.jobs import freshness
-from kvorum.replication.jobs.config import FILE, changed, has_job, jobs, jobs_of, turned
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import failover, freshness, legacy, states
+from kvorum.replication.records import record as records
+from kvorum.replication.records.config import FILE, changed, has_job, jobs, jobs_of, turned
+from kvorum.replication.records.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
+from kvorum.replication.records.replica import Replica
+from kvorum.replication.records.states import History, Relation, State
 from kvorum.storage.claims import Claim, Claimant, names_in
 from kvorum.store import Edit, File, Operation, Rename, Store, Write, edit_files
 

@@ -11,8 +11,8 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section
 from kvorum.interface.file_entries import keys_of
-from kvorum.replication.jobs.config import GUARDS, NO_BOOT_TEST, NO_SYNC, SYNC
 from kvorum.replication.methods.job_list import CreateParameters
+from kvorum.replication.records.config import GUARDS, NO_BOOT_TEST, NO_SYNC, SYNC
 
 _ID = re.compile(r"[0-9]{1,99}-[0-9]+")
 

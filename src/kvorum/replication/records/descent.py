@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.copies import primary
+from kvorum.replication.records import primary
 
 _END_TRACKING = frozenset({Kind.MIGRATE, Kind.RESTORE, Kind.REASSIGN_DISK, Kind.TEMPLATE})
 

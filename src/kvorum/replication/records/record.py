@@ -29,8 +29,8 @@ from msgspec.structs import replace
 
 from kvorum.core import lenient
 from kvorum.core.errors import KvorumError
-from kvorum.replication.copies.states import History, State
-from kvorum.replication.transfer.replica import Labels
+from kvorum.replication.records.replica import Labels
+from kvorum.replication.records.states import History, State
 
 FOLDER = "copies"
 NO_HISTORY = History()

@@ -23,13 +23,13 @@ import msgspec
 
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
-from kvorum.replication.copies.record import Record
-from kvorum.replication.jobs.age_limit import span
-from kvorum.replication.jobs.config import Job
-from kvorum.replication.sync.reports import Report, SyncState
-from kvorum.replication.transfer import contents
-from kvorum.replication.transfer.contents import Announced, Needs
-from kvorum.replication.transfer.replica import same_guest
+from kvorum.replication.records import contents
+from kvorum.replication.records.age_limit import span
+from kvorum.replication.records.config import Job
+from kvorum.replication.records.contents import Announced, Needs
+from kvorum.replication.records.record import Record
+from kvorum.replication.records.replica import same_guest
+from kvorum.replication.records.reports import Report, SyncState
 from kvorum.tasks.schedule import next_run
 
 MARKS = "replicated"

@@ -28,19 +28,17 @@ from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protect
 from kvorum.operations.migration.request import Request
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
-from kvorum.replication.copies import primary
 from kvorum.replication.copies.point_snapshots import across_migration
-from kvorum.replication.copies.record import Promotion
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.jobs import verified
-from kvorum.replication.jobs.config import Job, jobs, sync_job
-from kvorum.replication.sync.obstacles import NOT_IN_SYNC, session_keys
+from kvorum.replication.records import carried, primary, verified
+from kvorum.replication.records.config import Job, jobs, sync_job
+from kvorum.replication.records.contents import read_shared_storages
+from kvorum.replication.records.obstacles import NOT_IN_SYNC, session_keys
+from kvorum.replication.records.record import Promotion
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.sync.turn import SyncTurn
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.contents import read_shared_storages
 from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.progress import reporting
-from kvorum.replication.transfer.replica import Point, Replica
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
 from kvorum.storage import Storages

@@ -15,11 +15,11 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_file, lock_of
-from kvorum.replication.copies import legacy
-from kvorum.replication.copies import record as records
-from kvorum.replication.copies.record import Failover
-from kvorum.replication.transfer.contents import Needs, read_identity, uuid_of
-from kvorum.replication.transfer.replica import ROLLBACK_LOCK, same_guest
+from kvorum.replication.records import legacy
+from kvorum.replication.records import record as records
+from kvorum.replication.records.contents import Needs, read_identity, uuid_of
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import ROLLBACK_LOCK, same_guest
 from kvorum.store import File, Operation, Rename, Store, Write
 
 FOLDERS = (records.FOLDER, legacy.JOURNAL)

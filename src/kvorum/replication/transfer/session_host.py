@@ -30,11 +30,11 @@ from kvorum.guests.registry import Registry
 from kvorum.qemu.host_resources import HostResources
 from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.qemu.transport.serving import OpenVolumes
-from kvorum.replication.copies import legacy, primary
-from kvorum.replication.copies.record import Sync
-from kvorum.replication.sync.obstacles import session_keys
-from kvorum.replication.sync.overlays import Overlays
-from kvorum.replication.transfer.replica import Replica
+from kvorum.replication.records import legacy, primary
+from kvorum.replication.records.obstacles import session_keys
+from kvorum.replication.records.record import Sync
+from kvorum.replication.records.replica import Replica
+from kvorum.replication.transfer.overlays import Overlays
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError, SessionLost
 from kvorum.replication.transfer.storages import StorageVolumes, has_slow_snapshots
 from kvorum.storage import Storages

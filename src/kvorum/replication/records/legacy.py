@@ -19,10 +19,10 @@ from kvorum.core.features import DISK_STATES
 from kvorum.guests import disk_ids
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry
-from kvorum.replication.copies.record import Copy, Failover, Record, Role
-from kvorum.replication.copies.states import Relation
-from kvorum.replication.jobs.config import jobs_of
-from kvorum.replication.transfer.replica import PREFIX, Replica
+from kvorum.replication.records.config import jobs_of
+from kvorum.replication.records.record import Copy, Failover, Record, Role
+from kvorum.replication.records.replica import PREFIX, Replica
+from kvorum.replication.records.states import Relation
 from kvorum.store import Edit, File, Store
 from kvorum.store.node_versions import node_versions
 

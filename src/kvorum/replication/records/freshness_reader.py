@@ -23,12 +23,10 @@ from kvorum.guests import disk_ids
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import local_disks
-from kvorum.replication.copies import failover, primary
-from kvorum.replication.jobs.config import Job, jobs
-from kvorum.replication.jobs.freshness import Freshness, Guest, Mark, judge, mark_path
-from kvorum.replication.sync import reports
-from kvorum.replication.transfer import announcement, contents
-from kvorum.replication.transfer.contents import Announced, Needs
+from kvorum.replication.records import announcement, contents, failover, primary, reports
+from kvorum.replication.records.config import Job, jobs
+from kvorum.replication.records.contents import Announced, Needs
+from kvorum.replication.records.freshness import Freshness, Guest, Mark, judge, mark_path
 from kvorum.store import VALUE_BYTES, File, Store
 
 ERRORS_KEY = "replication-errors"

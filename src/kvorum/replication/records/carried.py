@@ -17,7 +17,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.references import volume_references
 from kvorum.operations.migration.history import Step
-from kvorum.replication.transfer.replica import Labels, Replica
+from kvorum.replication.records.replica import Labels, Replica
 from kvorum.storage.names import owner
 
 MEMORY, TPM = "vmstate", "tpmstate0"

@@ -16,9 +16,9 @@ from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import local_disks
-from kvorum.replication.copies.states import State
-from kvorum.replication.transfer import carried
-from kvorum.replication.transfer.replica import Replica, same_guest
+from kvorum.replication.records import carried
+from kvorum.replication.records.replica import Replica, same_guest
+from kvorum.replication.records.states import State
 from kvorum.storage import identities
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Store

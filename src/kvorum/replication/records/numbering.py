@@ -16,8 +16,8 @@ import secrets
 from msgspec.structs import replace
 
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.replication.copies import legacy, primary
-from kvorum.replication.copies.states import UNRECORDED, State
+from kvorum.replication.records import legacy, primary
+from kvorum.replication.records.states import UNRECORDED, State
 from kvorum.store import Store
 
 

@@ -6,7 +6,7 @@ import logging
 from functools import partial
 
 from kvorum.core.reconciler import Reconciler
-from kvorum.replication.sync.target import SessionHost
+from kvorum.replication.transfer.session_host import SessionHost
 from kvorum.storage.space import Space, shortage
 
 log = logging.getLogger(__name__)

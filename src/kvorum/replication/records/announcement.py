@@ -16,7 +16,7 @@ import msgspec
 
 from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
-from kvorum.replication.transfer.contents import Announced
+from kvorum.replication.records.contents import Announced
 from kvorum.store import VALUE_BYTES, Store
 
 KEY = "replicas"

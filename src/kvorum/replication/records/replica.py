@@ -20,7 +20,7 @@ from typing import Protocol, TypeAlias
 import msgspec
 
 from kvorum.core.guest_types import GuestType
-from kvorum.replication.copies.states import State
+from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"

@@ -6,9 +6,9 @@ So its jobs accept no loss, and a session that it records ends the wait too.
 
 from __future__ import annotations
 
-from kvorum.replication.copies import primary
-from kvorum.replication.copies.record import Record
-from kvorum.replication.jobs.config import FILE, sync_job
+from kvorum.replication.records import primary
+from kvorum.replication.records.config import FILE, sync_job
+from kvorum.replication.records.record import Record
 from kvorum.store import Edit, Store
 
 

@@ -1,0 +1,1 @@
+"""Defines, reads and writes what the cluster and each node record about jobs and copies."""
