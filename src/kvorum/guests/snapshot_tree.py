@@ -48,9 +48,14 @@ class Row(TypedDict):
 
 
 CURRENT = "current"
+EXPIRY = "snapexpiry"
+"""The key by which a snapshot goes by itself: ``NAME,until=UNIX_SECONDS`` or ``NAME,job=ID``.
+
+The value names its snapshot, because a rollback by Kvorum 0.5 passes unknown keys on to later snapshots.
+"""
 _SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
-    "vmstate",
+    "vmstate", EXPIRY,
 })  # fmt: skip
 """The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
 _NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
@@ -96,6 +101,21 @@ class Snapshot:
         """When the snapshot was taken, in Unix seconds; 0 if that is unknown."""
         text = self.settings.get("snaptime", "")
         return int(text) if text.isdigit() else 0
+
+    @property
+    def until(self) -> int:
+        """When a snapshot that undoes going back expires, in Unix seconds; 0 for any other snapshot."""
+        text = self._expiry("until")
+        return int(text) if text.isdecimal() else 0
+
+    @property
+    def job(self) -> str:
+        """The id of the snapshot job whose retention applies, or ""."""
+        return self._expiry("job")
+
+    def _expiry(self, field: str) -> str:
+        start, _, value = self.settings.get(EXPIRY, "").partition("=")
+        return value if start == f"{self.name},{field}" else ""
 
     @property
     def step(self) -> Step | None:
@@ -408,8 +428,17 @@ def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
 
 
 def described(config: C, name: str, description: str) -> C:
-    """Returns the configuration with new notes for a snapshot."""
-    return _with_section(config, name, snapshot(config, name).settings, description)
+    """Returns the configuration with new notes for a snapshot. With other notes, it no longer expires."""
+    before = snapshot(config, name)
+    settings = dict(before.settings)
+    if description.strip() != before.description.strip():
+        settings.pop(EXPIRY, None)
+    return _with_section(config, name, settings, description)
+
+
+def expiry(name: str, *, until: int = 0, job: str = "") -> dict[str, str]:
+    """Returns the setting for the section of a snapshot that expires at a time, or by a job's retention."""
+    return {EXPIRY: f"{name},job={job}" if job else f"{name},until={until}"}
 
 
 def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str, Disk]:

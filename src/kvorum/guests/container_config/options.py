@@ -76,10 +76,10 @@ SCHEMA = Schema(
     _OPTIONS,
     _FAMILIES,
     re.compile(
-        r"cmode|debug|description|lock|onboot|ostype|parent|protection|snap(?:state|time)|startup|tags"
+        r"cmode|debug|description|lock|onboot|ostype|parent|protection|snap\w+|startup|tags"
         r"|timezone|unused\d+"
     ),
-    frozenset({"parent", "snapstate", "snaptime"}),
+    frozenset({"parent", "snapexpiry", "snapstate", "snaptime"}),
     "hostname, memory, cores, rootfs, net0",
     has_raw_lines=True,
 )

@@ -169,7 +169,7 @@ _FAMILIES: dict[str, tuple[int, Option]] = {
 
 _NON_ESSENTIAL = re.compile(
     r"agent|allow-ksm|audio0|autostart|balloon|description|hotplug|import-working-storage|keyboard|lock|meta|"
-    r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap(?:state|time)|spice_enhancements|"
+    r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap\w+|spice_enhancements|"
     r"startup|tablet|tags|tdf|unused\d+|vga|vmstatestorage|watchdog"
 )
 _INTERNAL = frozenset(
@@ -179,6 +179,7 @@ _INTERNAL = frozenset(
         "running-nets-host-mtu",
         "runningcpu",
         "runningmachine",
+        "snapexpiry",
         "snapstate",
         "snaptime",
         "vmstate",
