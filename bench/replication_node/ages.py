@@ -10,7 +10,8 @@ from pathlib import Path
 
 end, oldest = time.monotonic() + float(sys.argv[1]), 0.0
 while time.monotonic() < end:
-    for file in Path("/var/lib/kvorum/replicas").glob("*.json"):
-        oldest = max(oldest, time.time() - json.loads(file.read_text())["points"][-1]["at"])
+    for file in Path("/var/lib/kvorum/states").glob("*.json"):
+        for replica in json.loads(file.read_text())["records"]["replicas"]:
+            oldest = max(oldest, time.time() - replica["points"][-1]["at"])
     time.sleep(0.05)
 print(oldest)

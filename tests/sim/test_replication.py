@@ -20,7 +20,9 @@ import pytest
 from depth import SOAK
 
 from kvorum.core import durable
+from kvorum.replication.records.indexes import Indexes
 from kvorum.replication.records.replica import Point, Replica, Send, send_mode
+from kvorum.replication.records.retention import Retention
 from kvorum.replication.transfer.messages import Disk
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.volumes import Volumes
@@ -115,7 +117,7 @@ class Walk:
         self.folder = folder
         self.steps_left = -1
         self.volumes = FakeVolumes(self.step)
-        self.replicas = Replicas(self.volumes, folder)
+        self.replicas = Replicas(self.volumes, Indexes(folder))
         self.expected: dict[str, dict[str, list[int]]] = {}
         self.completed: list[str] = []
         self.number = 0
@@ -187,11 +189,11 @@ class Walk:
                     dirty,
                 )
                 self.change()
-            await self.replicas.complete("100-0", Point(id=id, at=0.0, disks={}), keep=2)
+            await self.replicas.complete("100-0", Point(id=id, at=0.0, disks={}), keep=Retention.last(2))
             self.completed.append(id)
             await self.replicas.clean_up("100-0")
         except PowerLost:
-            self.replicas = Replicas(self.volumes, self.folder)
+            self.replicas = Replicas(self.volumes, Indexes(self.folder))
             self.spoil_volume()
             return False
         finally:
@@ -241,7 +243,8 @@ def no_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def walk(seed: int, folder: Path) -> int:
     """Runs a walk and then one complete run of the job. Returns the number of completed runs."""
-    folder.mkdir()
+    for name in ("states", "replicas"):
+        (folder / name).mkdir(parents=True)
     state = Walk(seed, folder)
     for _ in range(STEPS):
         if state.random.random() < 0.5:

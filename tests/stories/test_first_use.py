@@ -74,7 +74,7 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
     await three_nodes["n2"].kill()
     await three_nodes["n1"].boot()
-    await until(lambda: three_nodes["n1"].service(LastStates)._read())
+    await until(lambda: three_nodes["n1"].service(LastStates)._indexes.of(100).records.last_states)
     said = refusal(three_nodes, "n2", "n3")
     assert "has a replica" not in said and "qm timeline 100" in said and "100.conf" not in said
 

@@ -51,7 +51,11 @@ SETTINGS_BACKUP = Feature("settings-backup", "The backup of the cluster's settin
 FILTER_NODES = Feature("filter-nodes", "The firewall's option 'filter_nodes'", "0.5")
 NETWORKS = Feature("networks", "A network for guests", "0.5")
 QUIET_RUNS = Feature("quiet-runs", "A replication job's option 'freeze'", "0.6")
+STATE_INDEX = Feature("state-index", "The index of a guest's earlier states", "0.6")
+THINNED_POINTS = Feature("thinned-points", "A replication job's option 'prune-points'", "0.6")
 FEATURES = (
+    STATE_INDEX,
+    THINNED_POINTS,
     QUIET_RUNS,
     NETWORKS,
     SECOND_COPIES,

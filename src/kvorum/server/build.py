@@ -258,7 +258,7 @@ def _base(
 def _guarded_guests(base: Base) -> _Package:
     """Create the guests' services, and the features that have a say in their operations."""
     services, store, storages, paths = base.services, base.store, base.storages, base.paths
-    services.add(Renames, Renames(storages, paths.state / "renames", partial(late.record_rename, services)))
+    services.add(Renames, Renames(storages, paths.state / "renames"))
     followers = services.add(Followers, Followers())
     ha = services.add(
         ManagedGuests, ManagedGuests(store, followers, lambda vmid: vmid in manager.running_here())

@@ -14,9 +14,7 @@ from typing import TYPE_CHECKING
 from kvorum.cluster.config.followed import wait_until_applied
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.service import device_finisher
-from kvorum.core import durable
 from kvorum.core.guest_types import GuestType
-from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S, Signal
 from kvorum.core.recovery import DaemonLog, Recovery
@@ -224,7 +222,7 @@ def forecast(base: Base) -> None:
 @component(
     "replication", "operations.migration.copies", needs=["forecast"],
     records=[
-        "{state}/replicas", "{state}/last-states", "{state}/primaries", "{state}/overlays",
+        "{state}/states", "{state}/replicas", "{state}/last-states", "{state}/primaries", "{state}/overlays",
         "{state}/boot-tests", "{state}/unsaved-rollbacks", "{run}/replication",
     ],
 )  # fmt: skip
@@ -527,15 +525,6 @@ class FirstBorrower(Participant):
             from kvorum.replication.jobs.borrowers import Borrowers
 
             await self._services.get(Borrowers).prepare(operation)
-
-
-async def record_rename(services: Services, old: VolumeId, new: VolumeId) -> None:
-    """Update the records that list a renamed volume."""
-    from kvorum.replication.copies.last_state import LastStates
-    from kvorum.replication.transfer.target import Receiver
-
-    await services.get(Receiver).replicas.record_rename(old, new)
-    await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
 
 
 async def replicate(services: Services, job: str, log: Callable[[str], None]) -> None:

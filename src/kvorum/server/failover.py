@@ -44,7 +44,7 @@ from kvorum.replication.copies.guard import PrimaryGuard
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.jobless import JoblessReplicas
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.copies.last_state import LastStateClaims, LastStates
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
@@ -61,13 +61,14 @@ from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.records import verified
 from kvorum.replication.records.descent import Descent
 from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.indexes import Indexes, LastStateClaims, ReplicaClaims
 from kvorum.replication.sync.problems import GuestsAlone
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.session_host import SessionHost
 from kvorum.replication.transfer.source import Sender
-from kvorum.replication.transfer.storages import ReplicaClaims, StorageVolumes
+from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.server.activation import Base, Part, together
 from kvorum.server.components import FirstBorrower
@@ -144,7 +145,8 @@ def _copies(base: Base) -> None:
     add, get = base.services.add, base.services.get
     store, storages, state = base.store, base.storages, base.paths.state
     manager, ha, unfinished = get(GuestManager), get(ManagedGuests), get(Unfinished)
-    replicas = Replicas(StorageVolumes(storages, store), state / "replicas")
+    indexes = Indexes(state)
+    replicas = Replicas(StorageVolumes(storages, store), indexes)
     receiver: Receiver = Receiver(
         store,
         storages,
@@ -162,9 +164,7 @@ def _copies(base: Base) -> None:
     add(Receiver, receiver)
     last_states: LastStates = add(
         LastStates,
-        LastStates(
-            manager, storages, receiver, tenures, state / "last-states", lambda vmid: inventory.doubt(vmid)
-        ),
+        LastStates(manager, storages, receiver, tenures, lambda vmid: inventory.doubt(vmid)),
     )
     inventory: Inventory = add(
         Inventory, Inventory(manager, storages, base.peers, receiver, last_states, get(DiskFailures))
@@ -180,7 +180,7 @@ def _copies(base: Base) -> None:
     add(Failovers, Failovers(manager, storages, promoter, receiver, last_states))
     add(Deletion, Deletion(manager, storages, receiver, inventory, last_states))
     base.keepers.extend([last_states, JoblessReplicas(store, replicas)])
-    base.claimants[1:1] = [ReplicaClaims(state / "replicas"), LastStateClaims(state / "last-states")]
+    base.claimants[1:1] = [ReplicaClaims(indexes), LastStateClaims(indexes)]
 
 
 def _verifier(base: Base) -> Verifier:
@@ -211,6 +211,8 @@ def _watch_replicas(base: Base, conditions: Conditions) -> None:
         partial(copy_problems.find_problems, store, base.storages, get(LastStates)),
         every_s=TICK_S,
     )
+    thinned = partial(copy_problems.find_thinned, store, get(Receiver).replicas)
+    checks.add("thinned-replicas", thinned, every_s=TICK_S)
     checks.add("sync-replication", alone.problems, every_s=TICK_S)
     conditions.add("replica-outdated", outdated.find, outdated.event, follows=follows)
     conditions.add("replica-not-in-sync", alone.find, alone.event, follows=follows)

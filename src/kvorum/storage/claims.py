@@ -57,6 +57,10 @@ class Claim:
     elsewhere: bool = False
     """Whether the holder is on another node. The claim then counts only for a shared storage."""
 
+    def is_configuration_of(self, vmid: int | None) -> bool:
+        """Returns whether the holder is a part of this guest's configuration."""
+        return f"/{vmid}.conf[" in self.holder
+
 
 class VolumeNeeded(StorageError):
     """A disk was not removed, because somebody still needs it."""
@@ -110,6 +114,14 @@ class Claimant(ABC):
         """Returns the ids that no new volume may get, each with the reason. This call blocks."""
         return {}
 
+    async def follow_rename(self, old: VolumeId, new: VolumeId) -> None:
+        """Have the feature's records follow a volume. This may be repeated. Raises ``KvorumError``."""
+        return
+
+    async def inherit(self, volume: VolumeId) -> None:
+        """Note that a volume would have been removed, if this feature alone had not claimed it."""
+        return
+
 
 class RecordClaimant(Claimant, Generic[T]):
     """A feature that lists its disks in record files on this node (``core.intents``).
@@ -133,18 +145,23 @@ class RecordClaimant(Claimant, Generic[T]):
 
     def _read(self) -> Iterator[Claim]:
         for intent, record in read_all(self._folder, self._record_type):
-            if not isinstance(record, str):
+            if isinstance(record, str):
+                yield from claims_of_damaged(intent.path, self.label)
+            else:
                 yield from self.claims_of(record)
-                continue
-            with contextlib.suppress(OSError):
-                for name in names_in(intent.path.read_text(errors="replace")):
-                    yield Claim(
-                        name=name,
-                        type=self.label,
-                        holder=str(intent.path),
-                        reason=f"the damaged record '{intent.path}' names it",
-                        remedy="repair or remove that file first",
-                    )
+
+
+def claims_of_damaged(path: Path, type: str) -> Iterator[Claim]:
+    """Yields a claim on every volume that the text of an unreadable record names. This call blocks."""
+    with contextlib.suppress(OSError):
+        for name in names_in(path.read_text(errors="replace")):
+            yield Claim(
+                name=name,
+                type=type,
+                holder=str(path),
+                reason=f"the damaged record '{path}' names it",
+                remedy="repair or remove that file first",
+            )
 
 
 def frozen(claimants: Iterable[Claimant], volume: VolumeId) -> str:

@@ -11,8 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import secrets
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -28,7 +27,6 @@ from kvorum.storage.claims import Claim, RecordClaimant, Strength
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Stamp
-from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import linked_clones
 from kvorum.storage.storages import Storages
 
@@ -79,11 +77,8 @@ class RenameClaims(RecordClaimant[Rename]):
 class Renames:
     """Renames volumes on this node. All methods raise ``StorageError``."""
 
-    def __init__(
-        self, storages: Storages, folder: Path, on_renamed: Callable[[VolumeId, VolumeId], Awaitable[None]]
-    ) -> None:
-        """``on_renamed`` replaces the old name by the new one in all records. It may be called repeatedly."""
-        self._storages, self._on_renamed = storages, on_renamed
+    def __init__(self, storages: Storages, folder: Path) -> None:
+        self._storages = storages
         self._intents = IntentLog(folder, Rename)
         self._turns = KeyedLocks[int]()
         finisher = self._intents.finisher(
@@ -100,7 +95,7 @@ class Renames:
         kind, vmid = self._storages.of(name), _owner(name)
         await self.finish(vmid)
         if not await kind.exists(name):
-            await self.forget(name)
+            await self._storages.volumes.forget_lost(name)
             return ""
         if stamp is not None and (own := await stamp_of(kind, name)) is not None and own.is_of(stamp):
             return f"both nodes seem to use the same directory for storage '{name.storage}'"
@@ -111,16 +106,8 @@ class Renames:
                 return f"'{name}' exists, and {claim.reason}"
         if await linked_clones(kind, name):
             return f"'{name}' exists, and linked clones need it"
-        await self.rename(name, self._aside(name))
+        await self.rename(name, self._storages.volumes.aside(name))
         return ""
-
-    async def forget(self, name: VolumeId) -> None:
-        """Keep the records of a lost volume from coming to mean the disk that is about to get its name."""
-        await self._on_renamed(name, self._aside(name))
-
-    def _aside(self, name: VolumeId) -> VolumeId:
-        rest = f"old-{names.rest(name)}-{secrets.token_hex(3)}"
-        return Allocation.of(self._storages.of(name)).reassigned_name(name, _owner(name), rest)
 
     async def rename(self, old: VolumeId, new: VolumeId) -> None:
         """Give a volume that nobody has open a free name on its storage."""
@@ -129,9 +116,7 @@ class Renames:
         async with self._turns[record.vmid]:
             if await kind.exists(new):
                 raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
-            for claim in (await self._storages.volumes.claims([old]))[old]:
-                if claim.strength is Strength.USES:
-                    raise StorageError(f"'{old}' can't be renamed, because {claim.reason}")
+            await self._storages.volumes.check_rename(old)
             try:
                 with self._intents.operation() as intent:
                     await durable.in_thread(intent.write, record)
@@ -156,8 +141,7 @@ class Renames:
         kind = self._storages.of(old)
         if await kind.exists(old) == await kind.exists(new):
             return  # somebody has removed the volume, or has taken its new name
-        await Allocation.of(kind).hand_over(old, record.vmid, names.rest(new))
-        await self._on_renamed(old, new)
+        await self._storages.volumes.rename(old, record.vmid, names.rest(new), is_committed=True)
 
 
 def _owner(volume: VolumeId) -> int:

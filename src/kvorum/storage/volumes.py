@@ -1,4 +1,4 @@
-"""Opens, closes and removes this node's volumes.
+"""Opens, closes, renames and removes this node's volumes.
 
 Code outside this package reaches a disk only here::
 
@@ -33,8 +33,9 @@ from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Source, Verification
 from kvorum.storage.opened import OpenVolume, OpenVolumes
+from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.backups import Backups
-from kvorum.storage.roles.clones import backing_volume, linked_clones
+from kvorum.storage.roles.clones import Bases, backing_volume, linked_clones
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Need
 
@@ -282,6 +283,58 @@ class Volumes:
         if reason := self.frozen(volume):
             raise StorageError(f"'{volume}' can't be {done}, because {reason}")
 
+    # Renaming
+
+    async def check_rename(self, volume: VolumeId, *, is_given_away: bool = False) -> None:
+        """Raise ``StorageError`` if a volume must keep its name.
+
+        Records follow a rename, so only a holder that is using the volume objects. If the volume is given
+        to another guest or to a template's clones, all but its own guest's configuration object.
+        """
+        self.check_unfrozen(volume, "renamed")
+        for claim in (await self.claims([volume]))[volume]:
+            is_other = not claim.is_configuration_of(names.owner(volume))
+            if claim.strength is Strength.USES or (is_given_away and is_other):
+                remedy = f"; {claim.remedy}" if claim.remedy else ""
+                raise StorageError(f"'{volume}' can't be renamed, because {claim.reason}{remedy}")
+
+    async def rename(
+        self, volume: VolumeId, vmid: int, rest: str = "", *, is_committed: bool = False
+    ) -> VolumeId:
+        """Rename a volume like ``Allocation.hand_over``, and have all records follow. Returns its new id.
+
+        Only this method and ``make_base`` change a volume's name. ``is_committed`` says that the caller has
+        recorded the rename after its own check, and repeats it after a crash (see ``renames``).
+        """
+        kind = self._storage(volume.storage)
+        if not is_committed:
+            await self.check_rename(volume)
+            if not await kind.exists(name := Allocation.of(kind).reassigned_name(volume, vmid, rest)):
+                await self.forget_lost(name)
+        new = await Allocation.of(kind).hand_over(volume, vmid, rest)
+        await self._follow(volume, new)
+        return new
+
+    async def make_base(self, volume: VolumeId) -> VolumeId:
+        """Like a committed ``rename``, for ``Bases.make_base``."""
+        base = await Bases.of(self._storage(volume.storage)).make_base(volume)
+        await self._follow(volume, base)
+        return base
+
+    async def forget_lost(self, name: VolumeId) -> None:
+        """Keep the records of a lost volume from coming to mean the disk that is about to get its name."""
+        await self._follow(name, self.aside(name))
+
+    def aside(self, volume: VolumeId) -> VolumeId:
+        """Returns a name for a guest's volume that no disk will want."""
+        rest = f"old-{names.rest(volume)}-{secrets.token_hex(3)}"
+        allocation = Allocation.of(self._storage(volume.storage))
+        return allocation.reassigned_name(volume, names.owner(volume) or 0, rest)
+
+    async def _follow(self, old: VolumeId, new: VolumeId) -> None:
+        for claimant in self._claimants:
+            await claimant.follow_rename(old, new)
+
     # Removing
 
     async def check_unneeded(self, volume: VolumeId, *, releasing: str = "", insist: bool = False) -> None:
@@ -326,7 +379,13 @@ class Volumes:
         except the holder ``releasing``. With ``insist``, only the claims of ``Strength.USES`` count.
         """
         async with self.opened.lock(Path(_Places(self._storage).of(volume))):  # nobody opens it meanwhile
-            await self.check_unneeded(volume, releasing=releasing, insist=insist)
+            try:
+                await self.check_unneeded(volume, releasing=releasing, insist=insist)
+            except VolumeNeeded as error:
+                for claimant in self._claimants:
+                    if all(claim.type == claimant.label for claim in error.claims):
+                        await claimant.inherit(volume)
+                raise
             existed = await self._storage(volume.storage).free(volume)
         self.changed.notify()
         if names.content(volume) == "backup":

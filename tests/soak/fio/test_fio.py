@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import fio_guest
+import msgspec
 import pytest
 from depth import SOAK
 from fio_guest import DISKS, Report
@@ -28,6 +29,7 @@ from lab_power import DAEMONS, resets
 from kvorum.lab import Lab
 from kvorum.lab.demo import SHARED_MOUNT
 from kvorum.lab.plan import Plan
+from kvorum.replication.records.index import Index
 
 SECONDS = float(os.environ.get("KVORUM_FIO_SECONDS") or (1800 if SOAK else 0))
 DEADLINE_S = 420.0
@@ -97,9 +99,9 @@ class Guest:
         self._run(f"pvesr disable {self._job}")  # no run may change an image while qemu-img reads it
         self._until("end its last run", lambda: "pid" not in self._status())
         config = self._get(f"/nodes/{self.node}/qemu/{self._vmid}/config")
-        record = self._cluster.run_ok(self._target, "cat", f"/var/lib/kvorum/replicas/{self._job}.json")
+        record = self._cluster.run_ok(self._target, "cat", f"/var/lib/kvorum/states/{self._vmid}.json")
         for key in DISKS:
-            replica, _ = json.loads(record)["volumes"][key]
+            replica, _ = msgspec.json.decode(record, type=Index).named().replica(self._job).volumes[key]
             images = self._image(self.node, config[key]), self._image(self._target, replica)
             done = subprocess.run(["qemu-img", "compare", "-U", *images], capture_output=True, text=True)
             assert done.returncode == 0, done

@@ -154,7 +154,7 @@ async def test_a_last_state_that_made_room_stays_protected_and_gives_its_disks_t
     await n1.kill()
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
     await n1.boot()
-    await until(lambda: list(n1.paths.state.glob("last-states/*.json")))
+    await until(lambda: n1.service(LastStates)._indexes.of(100).records.last_states)
 
     # A migration fails after it has moved one of the old disks aside.
     with monkeypatch.context() as patch:

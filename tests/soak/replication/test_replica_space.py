@@ -3,40 +3,20 @@
 from __future__ import annotations
 
 import threading
-from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 from replica_bytes import MIB, content, image, pattern, start, write
+from small_storage import Target
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.interface import Identity
 from kvorum.operations.rate import RateLimiter
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage.model import StorageStatus
 from kvorum.storage.statistics import read_records
 
 JOB = {"id": "100-0", "type": "local", "target": "n2", "schedule": "2099-1-1"}
-
-
-class Target:
-    """Gives the storage ``local`` of a node a size of 100 MiB, of which ``room`` is left to disk images."""
-
-    def __init__(self, cluster: ThreeNodes, room_mib: int, node: str = "n2") -> None:
-        self.room, self._root, real = room_mib * MIB, cluster[node].root, StorageStatus.of
-
-        def status(directory: Path) -> StorageStatus:
-            if not directory.is_relative_to(self._root):
-                return real(directory)
-            avail = max(0, self.room - self.used())
-            return StorageStatus(total=100 * MIB, used=100 * MIB - avail, avail=avail)
-
-        cluster.patch.setattr(StorageStatus, "of", status)
-        cluster.patch.setattr("kvorum.replication.jobs.schedule.FIRST_RETRY_S", 3600)
-
-    def used(self) -> int:
-        return sum(path.stat().st_blocks * 512 for path in self._root.glob("state/vz/images/*/*"))
 
 
 async def test_a_run_that_does_not_fit_sends_nothing(three_nodes: ThreeNodes) -> None:

@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
+import msgspec
 import pytest
 from lab_replication import sent_mib
+
+from kvorum.replication.records.index import Index
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory
@@ -51,8 +54,8 @@ paused, because that pause is what makes the disks' points in time one instant.
 
 def last_written_numbers(cluster: Cluster, node: str, job: str) -> tuple[int, int]:
     """Returns the number that ``WRITER`` left on each of the two disks in the newest restore point."""
-    replica = json.loads(cluster.run_ok(node, "cat", f"/var/lib/kvorum/replicas/{job}.json"))
-    point = replica["points"][-1]
+    text = cluster.run_ok(node, "cat", f"/var/lib/kvorum/states/{job.partition('-')[0]}.json")
+    point = msgspec.to_builtins(msgspec.json.decode(text, type=Index).named().replica(job).newest)
     values = []
     for key in ("scsi0", "scsi1"):
         path = cluster.run_ok(node, "pvesm", "path", point["disks"][key]).strip()

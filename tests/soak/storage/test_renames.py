@@ -37,11 +37,12 @@ class Node:
         self.storages, self.folder, self.kind = storages, folder, storages.get("s1")
         self.listed: dict[bytes, str] = {}
         self.steps_left = -1
+        storages.volumes._claimants[0].follow_rename = self._record
         self.boot()
 
     def boot(self) -> None:
         self.steps_left = -1
-        self.renames = Renames(self.storages, self.folder, self._record)
+        self.renames = Renames(self.storages, self.folder)
 
     def step(self) -> None:
         self.steps_left -= 1

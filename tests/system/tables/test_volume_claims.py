@@ -1,4 +1,4 @@
-"""Tries every command that removes disks against every type of claim.
+"""Tries every command that removes or renames disks against every type of claim.
 
 Two tests compare the tables with the source code and the built daemon, so that both tables stay complete.
 """
@@ -33,9 +33,9 @@ from kvorum.operations.migration.target import Incoming
 from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
 from kvorum.operations.volumes.unfinished import Note, Unfinished
 from kvorum.replication.copies.deletion import Deletion
-from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.records import legacy, primary
+from kvorum.replication.records.index import Index, LastState
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.target import Receiver
@@ -111,12 +111,12 @@ def _request(vmid: int) -> Request:
 
 def _replica(case: Case, vmid: int) -> Path:
     replica = Replica(job=f"{vmid}-0", vmid=vmid, guest="", all_volumes=(str(case.volume),))
-    return case.record(f"replicas/{vmid}-0", replica)
+    return case.record(f"states/{vmid}", Index().with_replica(replica))
 
 
 def _last_state(case: Case, vmid: int) -> Path:
     state = LastState(vmid=vmid, job=f"{vmid}-0", snapshot="s", unchanged_volumes={"scsi0": str(case.volume)})
-    return case.record(f"last-states/{vmid}-s", state)
+    return case.record(f"states/{vmid}", Index().with_last_state(state))
 
 
 def _partial_copy(case: Case, source: str) -> Path:
@@ -292,6 +292,32 @@ ONLY_BASES = {"operations/vm/images/bases.py"}
 """This module removes only images' bases, which guests/test_launch.py tries with and without clones."""
 ONLY_ROOTS = {"operations/container/image_change.py"}
 """This module needs the root volume of an OCI image, so together/test_container_images.py tries a claim."""
+
+
+async def reassign(case: Case) -> None:
+    vm, other = await case.configure(f"scsi0: {case.volume}\n"), replace(case, vmid=case.vmid + 200)
+    await other.configure("")
+    await case.cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "target-vmid": other.vmid})
+
+
+async def make_template(case: Case) -> None:
+    vm = await case.configure(f"scsi0: {case.volume}\n")
+    await case.cluster.run("POST", f"{vm}/template")
+
+
+GIVING_AWAY = {"operations/volumes/unfinished.py": reassign, "operations/clone/template.py": make_template}
+"""The commands after which a disk serves other guests, by the module that renames it."""
+RENAMING_NEW = {
+    "operations/vm/images/bases.py",
+    "operations/vm/importing/imports.py",
+    "replication/copies/recovery.py",
+}
+"""These modules rename only volumes that they have just made."""
+RENAMING_OWN = {
+    "storage/renames.py", "cluster/join/vmid_remap.py", "operations/migration/target.py",
+    "replication/copies/promotion.py", "replication/copies/last_state.py",
+}  # fmt: skip
+"""Here a volume stays with its guest, and the records follow."""
 
 
 # The claims
@@ -499,6 +525,22 @@ async def test_a_command_removes_a_disk_only_if_nobody_needs_it(
             assert case.survived, reason
 
 
+@pytest.mark.parametrize("command", GIVING_AWAY.values())
+async def test_a_command_gives_a_disk_away_only_if_nobody_needs_it(
+    cluster: ThreeNodes, command: Command
+) -> None:
+    unclaimed = await Case.new(cluster, 100)
+    await command(unclaimed)
+    assert not unclaimed.path.exists()
+    for vmid, type, reason, make in _claims():
+        if type != FOREIGN_SNAPSHOT:  # ZFS renames a volume with its snapshots
+            case = await Case.new(cluster, vmid, base=type == "linked-clone")
+            async with make(case):
+                with contextlib.suppress(KvorumError):
+                    await command(case)
+                assert case.path.exists(), reason
+
+
 async def test_a_refusal_names_the_claim_and_root_can_insist_unless_the_disk_is_in_use(
     cluster: ThreeNodes,
 ) -> None:
@@ -626,10 +668,21 @@ def _calls() -> Iterator[tuple[str, str, ast.Call]]:
     """Yields the module, the called expression and the node of each call of a method in the source code."""
     for path in SOURCE.rglob("*.py"):
         text = path.read_text()
-        if any(word in text for word in (".free(", "volumes.remove(", ".operation(")):
+        if any(
+            word in text for word in (".free(", "volumes.re", ".operation(", ".hand_over(", ".make_base(")
+        ):
             for node in ast.walk(ast.parse(text)):
                 if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
                     yield str(path.relative_to(SOURCE)), ast.unparse(node.func), node
+
+
+def test_disks_are_renamed_in_one_place_and_the_table_has_all_its_callers() -> None:
+    calls = [(module, callee) for module, callee, _ in _calls() if not module.startswith("storage/kinds/")]
+    callers = {each for each in calls if each[1].endswith(("volumes.rename", "volumes.make_base"))}
+    assert {module for module, _ in callers} == {*GIVING_AWAY, *RENAMING_NEW, *RENAMING_OWN}
+    namesakes = ("descriptors.", "copy.", "self._loader().", "self._manager.starter.card_filter.")
+    direct = {each for each in calls if each[1].endswith((".hand_over", ".make_base"))} - callers
+    assert {module for module, callee in direct if not callee.startswith(namesakes)} == {"storage/volumes.py"}
 
 
 def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> None:

@@ -19,9 +19,9 @@ from kvorum.ha.status import failures
 from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
 from kvorum.replication.records import primary
+from kvorum.replication.records.indexes import Indexes, ReplicaClaims
 from kvorum.replication.records.record import Refused
 from kvorum.replication.records.replica import Point, Replica
-from kvorum.replication.transfer.storages import ReplicaClaims
 
 VM_WORDS = re.compile(r"\bVM [{%]|\b[Tt]he VM\b|\bqm [a-z]")
 VM_TYPES = re.compile(r"\b(VmConfig|RunningGuest)\b")
@@ -120,7 +120,7 @@ async def test_a_refusal_about_copies_names_the_guest(type: GuestType, label: st
 def test_a_replica_knows_that_it_is_of_a_container(tmp_path: Path) -> None:
     point = Point(id="a", at=1, disks={}, config=ROOT)
     replica = Replica(job="200-0", vmid=200, guest="", all_volumes=("local:a",), points=(point,))
-    (claim,) = ReplicaClaims(tmp_path).claims_of(replica)
+    (claim,) = ReplicaClaims(Indexes(tmp_path)).claims_of(replica)
     assert claim.reason == "it is a replica of CT 200 (job 200-0)"
 
 

@@ -13,6 +13,7 @@ from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
 from kvorum.blocks.nbd import Extent
 from kvorum.core.errors import KvorumError
 from kvorum.replication.records.replica import Draft, Point, Replica, completed, detoured, undrafted
+from kvorum.replication.records.retention import Retention
 from kvorum.replication.transfer import comparison
 from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks
 from kvorum.replication.transfer.progress import Progress
@@ -96,7 +97,7 @@ def test_a_doubt_or_a_restore_point_ends_a_draft() -> None:
     assert replica.base == "a"
     assert detoured(replica, "scsi0").draft == Draft(base="a", suspects={"scsi1": ""})
     assert (undrafted(replica).base, undrafted(replica).detoured) == ("", ("scsi0", "scsi1"))
-    assert completed(replica, Point(id="b", at=1, disks={}), 1).base == "b"
+    assert completed(replica, Point(id="b", at=1, disks={}), Retention.last(1)).base == "b"
 
 
 def test_the_remaining_time_follows_from_the_speed_so_far() -> None:

@@ -9,10 +9,10 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.guests import disk_ids
-from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.problems import find_problems
 from kvorum.replication.copies.survey import Holding, KeptCopy, Survey
 from kvorum.replication.records import failover, legacy, primary
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.numbering import Numbering
 from kvorum.replication.records.primary import FailoverClaims
 from kvorum.replication.records.record import Copy, Record, Role, Sync

@@ -145,10 +145,11 @@ async def test_the_gate_knows_a_new_job_before_any_event(tmp_path: Path) -> None
         gate.check(Operation(Kind.DESTROY, 100, Origin.USER))
 
 
-@pytest.mark.parametrize("folder", ["replicas", "last-states"])
+@pytest.mark.parametrize("folder", ["states", "replicas", "last-states"])
 async def test_a_copy_that_the_store_has_forgotten_is_claimed_at_once(tmp_path: Path, folder: str) -> None:
     (tmp_path / "state" / folder).mkdir(parents=True)
-    (tmp_path / "state" / folder / "100-0.json").write_text("local:100/vm-100-disk-0.raw")
+    name = "100.json" if folder == "states" else "100-0.json"
+    (tmp_path / "state" / folder / name).write_text("local:100/vm-100-disk-0.raw")
     volumes = daemon_in(tmp_path, MemoryStore("n1"), lazy=True).services.get(Storages).volumes
     claims = [claim.name for each in volumes._claimants for claim in await each.claims(())]
     assert claims == ["local:100/vm-100-disk-0.raw"]

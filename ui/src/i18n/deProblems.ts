@@ -303,6 +303,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} fehlen möglicherweise Daten, die eine aufbewahrte Kopie auf {target} hat.|Die Zeitleiste nennt den Grund. Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
     "replica-kept-space":
       "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Kopien von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Kopien in der Zeitleiste des jeweiligen Gasts.",
+    "replica-thinned":
+      "Das Replikat von {guest} behält weniger Stände, weil der Platz auf {target} knapp wurde. Der neueste und der älteste bleiben.|Prüfen Sie, ob der Gast so viel schreiben soll. Schaffen Sie dann Platz, oder bewahren Sie weniger auf.",
     "replica-unannounced":
       "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":

@@ -137,6 +137,8 @@ export const enProblems = {
       "{guest} may lack data that a kept copy on node {target} has.|The timeline says why. Check a clone of the copy. Then start from the copy, or delete it.",
     "replica-kept-space":
       "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need in each guest's timeline.",
+    "replica-thinned":
+      "The replica of {guest} keeps less history, because space on node {target} has run short. Its newest and oldest states stay.|Check that the guest is meant to write so much. Then free some space, or keep less.",
     "replica-unannounced":
       "HA can't use the replica of {guest}, because node {target} has more replicas than it can announce.|",
     "replica-catching-up": "The replica of {guest} on {target} is catching up, {percent} %.|",

@@ -168,7 +168,7 @@ async def carry_out(
     for old, new in renumbering.volumes.items():
         id, new_owner = VolumeId.parse(old), owner(VolumeId.parse(new))
         assert new_owner is not None
-        await Allocation.of(storages.of(id)).hand_over(id, new_owner)
+        await storages.volumes.rename(id, new_owner, is_committed=True)
     operations: list[Operation] = []
     expect: list[Expect] = []
     for vmid, file in (each for type in GuestType for each in _files(store, type).items()):

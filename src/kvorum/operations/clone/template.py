@@ -31,7 +31,7 @@ from kvorum.lifecycle import next_start
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone import plan
 from kvorum.operations.volumes.settling import MarkedGuests
-from kvorum.storage import Storages
+from kvorum.storage import Storages, names
 from kvorum.storage.roles.clones import Bases
 
 
@@ -104,6 +104,9 @@ class Templates:
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )
             await self._manager.stale_locks.check_none_left(config)
+            for key, drive in plan.drives(config, "").items():
+                if drive.volume is not None and disk in ("", key) and not names.is_base(drive.volume):
+                    await self._storages.volumes.check_rename(drive.volume, is_given_away=True)
             locked = config.edit({"template": "1", "lock": plan.LOCK})
             await self._record_disk(vmid, disk)
             try:
@@ -167,7 +170,7 @@ class Templates:
         try:
             for key, disk in plan.drives(config, "").items():
                 if disk.volume is not None and only_disk in ("", key) and not is_foreign(config.vmid, disk):
-                    base = await Bases.of(self._storages.of(disk.volume)).make_base(disk.volume)
+                    base = await self._storages.volumes.make_base(disk.volume)
                     bases[key] = str(Disk(str(base), disk.options))
                     log.line(result(f"{key}: '{base}' is now a template disk"))
         finally:

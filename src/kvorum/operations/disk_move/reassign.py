@@ -16,7 +16,6 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
 from kvorum.guests import disk_ids, replaced_disks
-from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.config.references import volume_references
@@ -145,6 +144,7 @@ class Reassigner:
         ):
             volume = self.check(move)
             await self._check_renamed(move, volume)
+            await self._storages.volumes.check_rename(volume, is_given_away=True)
             new = await self._free_name(self._storages.of(volume), volume, move.target_vmid)
             async with self._unfinished.operation(
                 move.target_vmid, "reassign disk", reassigned=[(volume, new)], log=log
@@ -183,8 +183,8 @@ class Reassigner:
         for number in range(MAX_DISKS):
             new = Allocation.of(kind).reassigned_name(volume, vmid, f"disk-{number}")
             exists = await kind.exists(new)
-            # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
-            if not exists and not await guests_naming(self._storages, new):
+            # A free name may be claimed, by a pending rename or by the record of a lost volume.
+            if not exists and not (await self._storages.volumes.claims([new]))[new]:
                 return new
         raise KvorumError(
             f"storage '{kind.id}': {self._manager.label(vmid)} already has {MAX_DISKS} disks there"

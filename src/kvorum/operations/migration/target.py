@@ -49,7 +49,6 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.storage.roles.clones import Bases
 from kvorum.storage.space import Statuses
 from kvorum.store import Expect, Write
 from kvorum.vm.machine import announce
@@ -509,7 +508,7 @@ class Incoming:
             await session.serving.aclose()
             if parse_config(session.request.vmid, session.request.config).template:
                 for volume in session.volumes.values():
-                    await Bases.of(self._storages.of(volume)).make_base(volume)
+                    await self._storages.volumes.make_base(volume)
         await self._end(session)
 
     # Handling a failed migration

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import re
-
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.claims import ConfigurationClaims
 from kvorum.storage import StorageKind, names
 from kvorum.storage.claims import Claim
 from kvorum.storage.model import Stamp
@@ -30,8 +27,7 @@ async def claim_name(
 
     def may_move(claim: Claim) -> bool:
         # The guest's own configuration means the disk on the guest's earlier node.
-        is_own = claim.type == ConfigurationClaims.label and re.search(rf"/{vmid}\.conf\[", claim.holder)
-        return bool(is_own) or claim.type in _FOLLOWING
+        return claim.is_configuration_of(vmid) or claim.type in _FOLLOWING
 
     if not names.is_own(vmid, disk):
         raise GuestError(f"its name does not begin with 'vm-{vmid}-'")

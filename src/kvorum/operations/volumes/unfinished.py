@@ -45,7 +45,6 @@ from kvorum.storage import Storages, names
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, RecordClaimant, VolumeNeeded
 from kvorum.storage.errors import NameInUse
 from kvorum.storage.names import is_own
-from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Revision
 
 log = logging.getLogger(__name__)
@@ -565,7 +564,7 @@ class Unfinished:
             if isinstance(error, VolumeNeeded) and error.is_kept:
                 if error.claims[0].type == FOREIGN_SNAPSHOT:  # nobody else will remove it
                     task_log.warn(f"{prefix}: {error}, and then the disk with 'pvesm free {name}'")
-                elif not any(f"/{note.vmid}.conf[" in claim.holder for claim in error.claims):
+                elif not any(claim.is_configuration_of(note.vmid) for claim in error.claims):
                     task_log.line(f"{prefix}: keeping '{name}', because {error.reasons}")
                 return True
             reason = error.reasons if isinstance(error, VolumeNeeded) else str(error)
@@ -584,8 +583,8 @@ class Unfinished:
         try:
             volume = VolumeId.parse(old)
             async with asyncio.timeout(FREE_DEADLINE_S):
-                await Allocation.of(self._storages.of(volume)).hand_over(
-                    volume, vmid, names.suffix(VolumeId.parse(new), vmid)
+                await self._storages.volumes.rename(
+                    volume, vmid, names.suffix(VolumeId.parse(new), vmid), is_committed=True
                 )
         except (KvorumError, TimeoutError) as error:
             reason = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"

@@ -15,9 +15,10 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import KeptCopy, Survey
 from kvorum.replication.records import failover, primary
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.replica import ROLLBACK_LOCK, Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver

@@ -32,7 +32,7 @@ from kvorum.replication.records.record import Failover
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.store import Edit, File, Store, edit_files
 
-_GIVE_UP_DISKS = frozenset({Kind.DESTROY, Kind.RESTORE, Kind.MOVE_DISK, Kind.REASSIGN_DISK})
+_GIVE_UP_DISKS = frozenset({Kind.DESTROY, Kind.RESTORE, Kind.MOVE_DISK, Kind.REASSIGN_DISK, Kind.TEMPLATE})
 
 
 class PrimaryGuard(Participant):

@@ -24,10 +24,11 @@ from kvorum.interface import Peers
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import off_nodes
-from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
 from kvorum.replication.records import contents, failover, primary
 from kvorum.replication.records.config import jobs_of
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.record import Record, Sync
 from kvorum.replication.records.replica import Point, Replica, same_guest, sealed, space
 from kvorum.replication.transfer.target import Receiver

@@ -13,7 +13,9 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import STATE_INDEX
 from kvorum.core.guest_errors import StillInSync
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
@@ -21,18 +23,19 @@ from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.inventory import Inventory
-from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import FILE, Job, jobs, jobs_of
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.record import Record, Refused
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import identities
 from kvorum.store import Edit, edit_files
-from kvorum.store.node_versions import old_manager_message
+from kvorum.store.node_versions import node_versions, old_manager_message
 
 RETRY_S = 1.0
 UPGRADE_S = 5.0
@@ -82,6 +85,8 @@ class CopyKeeper:
                 await self._keep(vmid, own_replicas[vmid], own_states[vmid])
             except KvorumError as error:
                 errors.append(error)
+        if not self._replicas.indexes.is_migrated and node_versions(store).all_have(STATE_INDEX):
+            await durable.in_thread(self._replicas.indexes.migrate)
         if errors:
             raise errors[0]
 

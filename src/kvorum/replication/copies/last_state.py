@@ -15,20 +15,18 @@ itself only if the primary contains it, and this node has a complete replica aga
 from __future__ import annotations
 
 import asyncio
-import calendar
 import contextlib
 import itertools
 import time
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
@@ -42,21 +40,25 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.snapshots.states import open_state
 from kvorum.operations.volumes.copying import fill
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
-from kvorum.replication.records import carried, failover, legacy, primary
+from kvorum.replication.records import carried, failover, primary
 from kvorum.replication.records.config import jobs_of, sync_job
+from kvorum.replication.records.index import Index, LastState
 from kvorum.replication.records.primary import FailoverClaims
-from kvorum.replication.records.record import LAST_STATE_NAME, Failover, Role, last_state_name
-from kvorum.replication.records.replica import PREFIX, Labels, Replica, same_guest
+from kvorum.replication.records.record import Failover, Role, last_state_name
+from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica, same_guest
+from kvorum.replication.records.retention import in_disks
 from kvorum.replication.records.states import Relation, State, relation
 from kvorum.replication.transfer.messages import KEPT
+from kvorum.replication.transfer.old_disks import point_of
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import StorageError, Storages, names
-from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded, names_in
+from kvorum.storage.claims import VolumeNeeded, names_in
 from kvorum.storage.errors import NotADiskImage, NoVolume, UnreadableImage
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.allocation import Allocation
@@ -70,80 +72,6 @@ The run waits inside an API call, so this time must be shorter than the call's t
 """
 
 
-class LastState(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a VM's last state: its disks as they were at the failover from this node.
-
-    It is stored on disk, so fields may only be added.
-    """
-
-    vmid: int
-    job: str
-    snapshot: str
-    volumes: Mapping[str, str] = {}
-    """Maps each disk's key to the id of the volume that holds the disk's snapshot."""
-    unchanged_volumes: Mapping[str, str] = {}
-    """The VM's old volumes that are kept unchanged, instead of being preserved in a snapshot.
-
-    Maps each disk's key, such as ``scsi0``, to its volume id.
-    """
-    uuid: str = ""
-    """The VM's SMBIOS UUID."""
-    config: str = ""
-    """The VM's configuration when the last state was recorded. It may name other volumes."""
-    lost_snapshots: tuple[str, ...] = ()
-    """The VM's snapshots from before the failover. The volumes keep them as long as the last state."""
-    identity: str = ""
-    """The VM's identity (``storage.identities``)."""
-    state: State | None = None
-    point: str = ""
-    """The id of the restore point or session that it preserves, if it was a replica."""
-    reason: str = ""
-    """A ``Reason``, or "" after a failover."""
-    size: int = 0
-    """The bytes of data that it has, or 0 if that is unknown. A snapshot shares some with its volume."""
-    has_tenures: bool = False
-    """Whether this node has kept a ``Tenure`` for each later use of the volumes as the primary."""
-
-    @property
-    def all_volumes(self) -> list[str]:
-        """The volumes that have its data."""
-        return [*self.volumes.values(), *self.unchanged_volumes.values()]
-
-    @property
-    def at(self) -> float:
-        """When the VM failed over, in Unix seconds; 0 if the snapshot's name has no time."""
-        try:
-            return calendar.timegm(time.strptime(self.snapshot, LAST_STATE_NAME))
-        except ValueError:
-            return 0.0
-
-    @property
-    def id(self) -> str:
-        """The name of the record, which is also the holder of its claims."""
-        return primary.last_state_id(self.vmid, self.snapshot)
-
-
-class LastStateClaims(RecordClaimant[LastState]):
-    """The claims of the last states on this node."""
-
-    label = "last-state"
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder, LastState)
-
-    def claims_of(self, record: LastState) -> Iterator[Claim]:
-        for key, name in (*record.volumes.items(), *record.unchanged_volumes.items()):
-            yield Claim(
-                name=name, type=self.label, holder=record.id,
-                reason=f"it has the last state of {key} of "
-                f"{GuestType.of_text(record.config).label(record.vmid)} before its failover",
-                remedy=f"delete that copy instead (pvesr delete-copy {record.vmid} {record.snapshot})",
-            )  # fmt: skip
-
-    def remembered(self) -> Iterator[Claim]:
-        return self._read()
-
-
 class LastStates(Keeper):
     """Manages the old disks of VMs that have failed over from this node to another node."""
 
@@ -153,23 +81,24 @@ class LastStates(Keeper):
         storages: Storages,
         receiver: Receiver,
         tenures: Tenures,
-        folder: Path,
         doubt: Callable[[int], Awaitable[str]],
     ) -> None:
         """``doubt`` returns why a VM's last state may be its last copy, or "" if the VM has its disks."""
         self._doubt, self.tenures = doubt, tenures
-        self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
+        self._manager, self._storages, self._receiver = manager, storages, receiver
+        self._indexes = receiver.replicas.indexes
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
         self.changed = Signal()
 
     async def all(self) -> list[LastState]:
         """Returns the last states on this node."""
-        return await asyncio.to_thread(self._read)
+        found = (await asyncio.to_thread(self._indexes.all)).values()
+        return [state for each in found for state in each.records.last_states]
 
     async def of(self, vmid: int) -> list[LastState]:
         """Returns a VM's last states on this node."""
-        return await asyncio.to_thread(self._read, f"{vmid}-")
+        return list((await asyncio.to_thread(self._indexes.of, vmid)).records.last_states)
 
     async def vanished(self, state: LastState) -> set[str]:
         """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
@@ -203,7 +132,7 @@ class LastStates(Keeper):
         return contextlib.nullcontext() if job == held else self._receiver.exclusive(job, while_served=True)
 
     async def _recorded(self, record: Failover) -> LastState | None:
-        return await asyncio.to_thread(self._intent(_last_state(record, {}, {})).read)
+        return next((each for each in await self.of(record.vmid) if each.snapshot == record.last_state), None)
 
     async def _secure_failover(self, record: Failover) -> None:
         """A volume that the VM names is in use again if this node has its primary."""
@@ -213,13 +142,15 @@ class LastStates(Keeper):
         file = self._manager.registry.find_file(vmid)
         is_primary = primary.node_of(store, vmid) in ("", store.node)
         in_use = names_in(file.text) if file is not None and is_primary else frozenset()
+        await self._edit(vmid, lambda index: index.marked(record.volumes.values(), is_expendable=False))
         if left := {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}:
             # With forced quorum, the VM may have gone on here without the others' knowledge.
             tenure = (await self.tenures.all()).get(vmid)
             is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
             is_known = is_known and record.state is not None and not is_primary
             state = record.state if is_known and await self._are_untouched(vmid, left) else None
-            await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state))
+            new = msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state)
+            await self._add(msgspec.structs.replace(new, points=_points_left(record, tenure, left)))
 
     async def _end_tenure(self, vmid: int, job: str, failovers: Iterable[Failover]) -> None:
         """Keep the disks of a primary that this node had, if the store does not know how it has left."""
@@ -259,8 +190,8 @@ class LastStates(Keeper):
 
     async def _add(self, state: LastState) -> None:
         """Write the record of a new last state, whose volumes have just its content."""
-        state = msgspec.structs.replace(state, size=await self._size(state.all_volumes), has_tenures=True)
-        await self._change(self._intent(state).write, state)
+        state = msgspec.structs.replace(state, size=await self._size(state.all_volumes))
+        await self._write(state)
 
     async def _size(self, volumes: Iterable[str]) -> int:
         """Returns the bytes of data in volumes, or 0 if that is unknown."""
@@ -296,7 +227,7 @@ class LastStates(Keeper):
         for state in await self.of(vmid):
             volumes = {**state.volumes, **state.unchanged_volumes}
             if state.job == job and self.is_spare(state) and not await self._are_untouched(vmid, volumes):
-                await self._change(self._intent(state).write, msgspec.structs.replace(state, state=None))
+                await self._write(msgspec.structs.replace(state, state=None))
 
     async def _old_disks(self, record: Failover) -> dict[str, str]:
         """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
@@ -316,9 +247,9 @@ class LastStates(Keeper):
             if state.snapshot == snapshot and state.volumes:
                 unused = {key: name for key, name in state.unchanged_volumes.items() if key not in keys}
                 rest = msgspec.structs.replace(state, unchanged_volumes=unused, reason="")
-                await self._change(self._intent(state).write, rest)
+                await self._write(rest)
             elif state.snapshot == snapshot:
-                await self._change(self._intent(state).remove)
+                await self._forget(state)
 
     async def before_run(self, request: Request) -> None:
         """Secure what a run would overwrite. The caller holds the job's replica. Raises ``KvorumError``."""
@@ -342,7 +273,7 @@ class LastStates(Keeper):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
                     await self._remove(state, DaemonLog())
-                    await self._change(self._intent(state).remove)
+                    await self._forget(state)
 
     async def keep(self, job: str) -> str:
         """Keep a replica's newest state, in which a verification has found a difference.
@@ -473,27 +404,21 @@ class LastStates(Keeper):
         )
         sizes = {disk.key: disk.size for disk in request.disks}
         await self._manager.starter.tracker.begin_anew(record.vmid)
+        await self._receiver.renames.finish(record.vmid)
         aside = await self._moved_aside(record)
         reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
         to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
-        unchanged = {
-            key: name for key, name in (await self._old_disks(record)).items() if key not in to_snapshot
-        } | aside
-        # An earlier attempt may have renamed some disks. Their snapshots must stay in the record.
-        snapshotted = {
-            key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
-        }
-        size = 0 if await self._recorded(record) else await self._size(record.volumes.values())
-        if unchanged:
-            await self._change(self._write_record, record, snapshotted, unchanged, size)
-        volumes = dict[str, str]()
+        if await self._recorded(record) is None and (left := await self._old_disks(record)):
+            await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
+        state, volumes = await self._recorded(record), dict[str, str]()
+        points = state.points if state is not None else ()
         for key, old, new in reusable:
             if key in to_snapshot:
-                snapshotted[key] = volumes[key] = str(new)
-                await self._change(self._write_record, record, snapshotted, unchanged, size)
-                await self._snapshot_and_rename(record.vmid, old, new, record.last_state)
+                await self._snapshot_and_rename(record, key, old, new)
+                volumes[key] = str(new)
             else:
-                volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
+                history = await self._copyable(old, sizes[key], [p for p in points if key in p.disks])
+                volumes[key] = await self._copy(old, new, sizes[key], history, replica, volumes)
         if volumes:
             sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
             snapshots = await self._reuse_memory(record)
@@ -504,7 +429,7 @@ class LastStates(Keeper):
                     snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
             replica = msgspec.structs.replace(
                 replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
-                snapshots=snapshots,
+                snapshots=snapshots, inherited=await self._found(points, volumes),
             )  # fmt: skip
             await asyncio.to_thread(replicas.register, replica)
 
@@ -516,7 +441,7 @@ class LastStates(Keeper):
             with contextlib.suppress(StorageError):  # the memory is then sent again
                 kind = self._storages.of(old)
                 if carried.is_memory(labels) and await kind.exists(old):
-                    await Allocation.of(kind).hand_over(old, record.vmid, rest)
+                    await self._storages.volumes.rename(old, record.vmid, rest)
                 if await kind.exists(new := Allocation.of(kind).reassigned_name(old, record.vmid, rest)):
                     reused[str(new)] = labels
         return reused
@@ -558,19 +483,46 @@ class LastStates(Keeper):
                 disks.append((key, old, new))
         return disks
 
-    async def _snapshot_and_rename(self, vmid: int, old: VolumeId, new: VolumeId, snapshot: str) -> None:
-        """Take a snapshot of the volume ``old``, then rename the volume to ``new``. Skips completed steps."""
-        kind = self._storages.of(old)
-        if await self._exists(old):
-            if snapshot not in await Snapshots.of(kind).snapshots(old):
-                await Snapshots.of(kind).snapshot(old, snapshot)
-            await Allocation.of(kind).hand_over(old, vmid, names.suffix(new, vmid))
-        # The volume may also have the last state of an earlier failure.
-        await durable.in_thread(self.record_rename, str(old), str(new))
+    async def _snapshot_and_rename(self, record: Failover, key: str, old: VolumeId, new: VolumeId) -> None:
+        """Keep a disk's last state in a snapshot, then rename its volume. Skips completed steps."""
+        if not await self._exists(old):
+            return
+        snapshots = Snapshots.of(self._storages.of(old))
+        if record.last_state not in await snapshots.snapshots(old):
+            await snapshots.snapshot(old, record.last_state)
+        state = await self._recorded(record) or self._new(record)
+        whole = {other: name for other, name in state.unchanged_volumes.items() if other != key}
+        await self._write(
+            msgspec.structs.replace(state, volumes={**state.volumes, key: str(old)}, unchanged_volumes=whole)
+        )
+        await self._receiver.replicas.release(record.job, is_urgent=True)
+        await self._receiver.renames.rename(old, new)
+
+    async def _copyable(self, volume: VolumeId, size: int, points: Sequence[Point]) -> list[str]:
+        """Returns the restore points of a raw EFI disk or TPM that fit into a copy of ``size`` bytes."""
+        found = []
+        for point in points:
+            with contextlib.suppress(StorageError, GuestError):  # the point then lacks this disk
+                async with open_state(self._storages, volume, point.snapshot, "a replication") as state:
+                    if await state.size() <= size:
+                        found.append(point.snapshot)
+        return found
+
+    async def _found(self, points: Sequence[Point], volumes: Mapping[str, str]) -> tuple[Point, ...]:
+        """Returns the restore points with those disks of which a new replica has their snapshots."""
+        found = {}
+        for key, name in volumes.items() if points else ():
+            found[key] = await Snapshots.of(self._storages.of(id := VolumeId.parse(name))).snapshots(id)
+        kept = []
+        for point in points:
+            if disks := {key: volumes[key] for key in point.disks if point.snapshot in found.get(key, ())}:
+                kept.append(msgspec.structs.replace(point, disks=disks))
+        return tuple(kept)
 
     async def _copy(
-        self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]
-    ) -> str:
+        self, old: VolumeId, new: VolumeId, size: int, snapshots: Sequence[str], replica: Replica,
+        volumes: Mapping[str, str],
+    ) -> str:  # fmt: skip
         """Copy the disk ``old`` to a new volume that supports snapshots, and return that volume's id."""
         kind, replicas = self._storages.of(old), self._receiver.replicas
 
@@ -584,7 +536,7 @@ class LastStates(Keeper):
             made = await Allocation.of(kind).allocate(
                 replica.vmid, size, format, name, on_reserve, kind.entry.disk_content
             )
-            await room.guard(fill(self._storages, old, made, "a replication"))
+            await room.guard(fill(self._storages, old, made, "a replication", snapshots=snapshots))
         return str(made)
 
     def _supports_snapshots(self, volume: VolumeId) -> bool:
@@ -608,21 +560,6 @@ class LastStates(Keeper):
             return False
         return True
 
-    def record_rename(self, old: str, new: str) -> None:
-        """Update the ``LastState`` records after the volume ``old`` was renamed to ``new``.
-
-        This call blocks.
-        """
-        ids = VolumeId.parse(old), VolumeId.parse(new)
-        for state in self._read():
-            volumes, unchanged = (
-                {key: names.after_rename(name, *ids) for key, name in each.items()}
-                for each in (state.volumes, state.unchanged_volumes)
-            )
-            after = msgspec.structs.replace(state, volumes=volumes, unchanged_volumes=unchanged)
-            if after != state:
-                self._intent(state).write(after)
-
     # For administrators
 
     async def find(self) -> list[Leftover]:
@@ -631,7 +568,7 @@ class LastStates(Keeper):
         ``qm disk leftovers`` lists these volumes.
         """
         leftovers = []
-        for state in await asyncio.to_thread(self._read):
+        for state in await self.all():
             volumes, why = (
                 state.all_volumes,
                 about_copies(state.vmid, self._manager.type_of(state.vmid)),
@@ -659,7 +596,7 @@ class LastStates(Keeper):
     async def remove(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
         """Remove the snapshots and volumes that preserve a VM's disks as they were before its failover.
 
-        If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
+        A volume goes too if the VM or its replica has given it up. Raises
         ``KvorumError``. After an error, it is safe to call this again.
         """
         states, home = await self.of(vmid), primary.node_of(self._manager.store, vmid)
@@ -695,7 +632,7 @@ class LastStates(Keeper):
                 await locks.enter_async_context(self._receiver.exclusive(job))
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
                 await self._remove(state, log)
-                await self._change(self._intent(state).remove)
+                await self._forget(state)
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
@@ -704,28 +641,35 @@ class LastStates(Keeper):
         # A restore point's snapshot belongs to the replica, which removes it.
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
-        replicas = await asyncio.to_thread(self._receiver.replicas.all)
-        is_unnoted = not state.has_tenures and self._manager.registry.owner(state.vmid) is not None
+        stored = await asyncio.to_thread(self._indexes.of, state.vmid)
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
-            newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
-            is_unknown = is_unnoted and legacy.may_have_been_primary(name)
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
                 present = await present_disks(self._manager, self._storages, state.vmid)
                 for snapshot in snapshots:
                     await present.delete(disks, snapshot, log)
-            elif (is_unknown and await self._exists(volume)) or await self._release(state, volume):
-                try:
-                    for snapshot in (each for each in snapshots if each not in newer):
-                        await Snapshots.of(self._storages.of(volume)).delete_snapshot(volume, snapshot)
-                except StorageError:
-                    if not await self._is_damaged(volume):
-                        raise
-                    log.line(f"'{name}' is damaged, so it stays as it is until no other copy needs it")
+                continue
+            # The volume's present content is no part of the last state, and may have no other copy.
+            if stored.index.is_expendable(name):
+                await self._release(state, volume)
+            newer = {each for replica in stored.records.replicas for each in replica.snapshots.get(name, {})}
+            await self._delete_snapshots(volume, [each for each in snapshots if each not in newer], log)
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
         for name in state.unchanged_volumes.values():
             if reasons := await self._release(state, VolumeId.parse(name)):
                 log.line(f"keeping '{name}', because {reasons}")
+
+    async def _delete_snapshots(self, volume: VolumeId, snapshots: Iterable[str], log: TaskLog) -> None:
+        kind = self._storages.of(volume)
+        if not await kind.exists(volume):
+            return
+        try:
+            for snapshot in snapshots:
+                await Snapshots.of(kind).delete_snapshot(volume, snapshot)
+        except StorageError:
+            if not await self._is_damaged(volume):
+                raise
+            log.line(f"'{volume}' is damaged, so it stays as it is until no other copy needs it")
 
     async def _release(self, state: LastState, volume: VolumeId) -> str:
         """Remove a volume of a last state. If something else keeps the volume, returns why it stays."""
@@ -737,37 +681,31 @@ class LastStates(Keeper):
             return error.reasons
         return ""
 
-    async def _change(self, write: Callable[..., object], *arguments: object) -> None:
+    async def _write(self, state: LastState) -> None:
+        await self._edit(state.vmid, lambda index: index.with_last_state(state))
+
+    async def _forget(self, state: LastState) -> None:
+        await self._edit(state.vmid, lambda index: index.without_last_state(state.id))
+
+    async def _edit(self, vmid: int, change: Callable[[Index], Index]) -> None:
         try:
-            await durable.in_thread(write, *arguments)
+            await durable.in_thread(self._indexes.edit, vmid, change)
         finally:
             self.changed.notify()
 
-    def _read(self, prefix: str = "") -> list[LastState]:
-        found = read_all(self._folder, LastState, prefix=prefix)
-        return [state for _, state in found if isinstance(state, LastState)]
-
-    def _write_record(
-        self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str], size: int
-    ) -> None:
-        intent = self._intent(new := msgspec.structs.replace(self._new(record), size=size))
-        intent.write(
-            msgspec.structs.replace(intent.read() or new, volumes=volumes, unchanged_volumes=unchanged)
-        )
-
     def _new(self, record: Failover) -> LastState:
         file = self._manager.registry.find_file(record.vmid)
-        return msgspec.structs.replace(
-            _last_state(record, {}, {}), uuid=record.uuid, config=file.text if file else "",
+        return LastState(
+            vmid=record.vmid, job=record.job, snapshot=record.last_state, uuid=record.uuid,
+            lost_snapshots=record.stale_snapshots, config=file.text if file else "",
             identity=self._receiver.identity(record.vmid),
         )  # fmt: skip
 
-    def _intent(self, state: LastState) -> Intent[LastState]:
-        return Intent(self._folder / f"{state.id}{SUFFIX}", LastState)
 
-
-def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]) -> LastState:
-    return LastState(
-        vmid=record.vmid, job=record.job, snapshot=record.last_state, volumes=volumes,
-        unchanged_volumes=unchanged, lost_snapshots=record.stale_snapshots,
-    )  # fmt: skip
+def _points_left(record: Failover, tenure: Tenure | None, disks: Mapping[str, str]) -> tuple[Point, ...]:
+    """Returns the restore points that a guest had in its ``disks`` on this node when it failed over."""
+    if tenure is None:
+        return ()
+    snapshots = in_disks(parse_config(record.vmid, tenure.config), record.job)
+    own = {name: name for name in disks.values()}
+    return tuple(point_of(each, own) for each in snapshots if each.name in record.stale_snapshots)

@@ -35,7 +35,7 @@ from kvorum.replication.records.config import Job, jobs, sync_job
 from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.obstacles import NOT_IN_SYNC, session_keys
 from kvorum.replication.records.record import Promotion
-from kvorum.replication.records.replica import Point, Replica
+from kvorum.replication.records.replica import Point, Replica, with_undo_times
 from kvorum.replication.sync.turn import SyncTurn
 from kvorum.replication.transfer.old_disks import keep_as_replica
 from kvorum.replication.transfer.progress import reporting
@@ -144,7 +144,7 @@ class ReplicaCopies(Copies):
     async def _replica(self, job: Job) -> Replica | None:
         """Returns the record of a job's replica. The target closes the volumes, unless they are in sync."""
         answer = await self._sender.call(job, "record", **self._in_session(job))
-        return None if answer is None else msgspec.convert(answer, Replica, strict=False)
+        return None if answer is None else with_undo_times(msgspec.convert(answer, Replica, strict=False))
 
     def _in_session(self, job: Job) -> dict[str, bool]:
         """Returns the parameters with which a call leaves a session alone."""

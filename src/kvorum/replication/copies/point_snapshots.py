@@ -1,9 +1,8 @@
 """Turns the restore points of a promoted replica into snapshots of its guest, or deletes them.
 
-A restore point is a snapshot inside a volume, so it can't follow the guest's replica to another node. After a
-failover, the snapshots stay until the user deletes them. After a migration, they still count as the job's
-restore points, and expire like the others. A point that undoes a recent rollback has the only copy of its
-data, so it becomes an ordinary snapshot, which is replicated and migrates.
+A restore point is a snapshot inside a volume, so it can't follow the guest's replica to another node. It
+keeps its id, and its job's retention still covers it. A point that undoes a recent rollback has the only copy
+of its data, so it is replicated and migrates like the user's snapshots, until it expires.
 """
 
 from __future__ import annotations
@@ -33,7 +32,8 @@ from kvorum.placement.rules import judge
 from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.replica import Point, Replica
-from kvorum.replication.transfer.storages import has_slow_snapshots
+from kvorum.replication.records.retention import Dated, dated, in_disks, oldest_first
+from kvorum.replication.transfer.storages import has_slow_snapshots, is_short
 from kvorum.storage import Storages
 from kvorum.store import Store
 
@@ -72,9 +72,19 @@ def _note(point: Point, job: str, *, expires: bool) -> str:
     return UNDO_NOTE if point.undoes_rollback(time.time()) else tree.point_note(job, expires=expires)
 
 
-def across_failover(replica: Replica, log: TaskLog, *, keeps_history: bool, has_tpm: bool) -> list[Point]:
-    """Returns the earlier restore points that survive a failover, and warns about those beyond the limit."""
-    points = [each for each in replica.points[:-1] if keeps_history or each.undoes_rollback(time.time())]
+def _expiry(point: Point) -> dict[str, str]:
+    return tree.expiry(point.snapshot, until=int(point.until)) if point.undoes_rollback(time.time()) else {}
+
+
+def across_failover(
+    replica: Replica, job: Job | None, log: TaskLog, *, is_in_sync: bool, has_tpm: bool
+) -> list[Point]:
+    """Returns the restore points that survive a failover, and warns about those beyond the limit."""
+    *earlier, newest = replica.points
+    keeps_history = not is_in_sync or job is None or job.points > 1
+    points = [each for each in earlier if keeps_history or each.undoes_rollback(time.time())]
+    if job is not None and job.points > 1 and not newest.extra and replica.owed is None:
+        points.append(newest)
     if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
         log.warn(
             f"the restore points of job {replica.job} with the ids {', '.join(each.id for each in lost)} are "
@@ -85,7 +95,7 @@ def across_failover(replica: Replica, log: TaskLog, *, keeps_history: bool, has_
 
 
 def with_points(
-    judge: CopyJudge, config: GuestConfig, replica: Replica, points: Sequence[Point]
+    judge: CopyJudge, config: GuestConfig, replica: Replica, points: Sequence[Point], *, expires: bool
 ) -> GuestConfig:
     """Returns the configuration with a snapshot for each of these restore points.
 
@@ -97,9 +107,9 @@ def with_points(
         earlier = parse_config(replica.vmid, point.config)
         point_config = judge.verdict(earlier, disks_of(replica, point)).config
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
-        text = _note(point, replica.job, expires=False)
+        text = _note(point, replica.job, expires=expires)
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
-        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
+        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings) | _expiry(point)
         del section["snapstate"]
         if parent:
             section["parent"] = parent
@@ -133,24 +143,6 @@ def with_lost_snapshots(config: GuestConfig, replica: Replica, shared: Collectio
 # Migrations
 
 
-def expiring(config: GuestConfig, job: str) -> list[tree.Snapshot]:
-    """Returns the snapshots that a migration has made of a job's restore points, the oldest first."""
-    snapshots = _oldest_first(tree.restore_points(config))
-    return [each for each in snapshots if each.description.strip() == tree.point_note(job, expires=True)]
-
-
-def _oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
-    """Sorts snapshots by their times. Within one second, a parent comes before its child."""
-
-    def age(snapshot: tree.Snapshot) -> tuple[int, int]:
-        ancestors, parent = 0, snapshot.parent
-        while parent in snapshots and ancestors < len(snapshots):
-            ancestors, parent = ancestors + 1, snapshots[parent].parent
-        return snapshot.taken_at, ancestors
-
-    return sorted(snapshots.values(), key=age)
-
-
 def across_migration(
     job: Job,
     config: GuestConfig,
@@ -161,25 +153,28 @@ def across_migration(
 ) -> Protection:
     """Decide which restore points survive a migration to a job's target, and log the others.
 
-    ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. The newest
-    ``job.points`` stay. A job with one restore point keeps no history, so the moment of the move replaces it.
-    A point that undoes a recent rollback stays too.
+    ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. A job with
+    one restore point keeps no history, so the moment of the move replaces it. A point that undoes a recent
+    rollback stays.
     """
     files = {config.disks[key].file for key in keys}
     here = [
         each
-        for each in _oldest_first(tree.restore_points(config))
+        for each in oldest_first(tree.restore_points(config))
         if each.disks and files >= {disk.file for disk in each.disks.values()}
     ]
     points = replica.points if replica else ()
     undoing = [each for each in points if each.undoes_rollback(time.time())]
     there = [each for each in points if not each.extra and each not in undoing] if job.points > 1 else []
-    times = {each.name: each.taken_at for each in here} | {each.snapshot: int(each.at) for each in there}
-    newest = sorted(times, key=times.__getitem__)[-job.points :] if job.points > 1 else []
-    own = {each.snapshot for each in there} | {each.name for each in expiring(config, job.id)}
-    expired = own.intersection(times).difference(newest)
+    times = sorted(
+        [*dated(here), *(Dated(each.snapshot, int(each.at)) for each in there)], key=lambda e: e.at
+    )
+    names = {each.name for each in times}
+    newest = names - job.retention.expired(times) if job.points > 1 else set()
+    own = {each.snapshot for each in there} | {each.name for each in in_disks(config, job.id)}
+    expired = own.intersection(names).difference(newest)
     for name in sorted(expired):
-        log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.points}"))
+        log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.retention}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
     wanted = [each for each in points if each in undoing or (each in there and each.snapshot in newest)]
@@ -235,7 +230,7 @@ def _as_snapshot(point: Point, config: GuestConfig, note: str, parent: str) -> t
     then = then.edit(disks, frozenset({*tree.disks(then), *point.disks} - disks.keys()))
     section = tree.snapshot(tree.begun(then, point.snapshot, int(point.at), ""), point.snapshot).settings
     settings = {key: value for key, value in section.items() if key not in ("snapstate", "parent")}
-    settings |= {"parent": parent} if parent else {}
+    settings |= _expiry(point) | ({"parent": parent} if parent else {})
     return tree.Snapshot(
         config.vmid, point.snapshot, dict(sorted(settings.items())), note, tree.raw_lines(then)
     )
@@ -250,37 +245,42 @@ def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
 
 
 async def expire(
-    manager: GuestManager, storages: Storages, job: Job, times: Sequence[int], log: TaskLog
+    manager: GuestManager, storages: Storages, job: Job, in_replica: Sequence[Dated], log: TaskLog
 ) -> None:
-    """Delete the ``expiring`` snapshots that are not among a job's newest restore points.
+    """Delete the restore points in a guest's disks that have expired, or that give way for lack of space.
 
-    ``times`` are those of the restore points on the target. Raises ``KvorumError``; the next call goes on.
+    Raises ``KvorumError``; the next call goes on.
     """
     vmid, registry = job.vmid, manager.registry
 
-    def oldest() -> tree.Snapshot | None:
+    def deletable() -> list[tree.Snapshot]:
         config = registry.config(vmid)
-        if config.lock or config.template or not (kept := expiring(config, job.id)):
-            return None
-        newer = len(kept) - 1 + sum(at >= kept[0].taken_at for at in times)
-        return kept[0] if newer >= job.points else None
+        return [] if config.lock or config.template else in_disks(config, job.id)
 
+    here = deletable()
+    expired = doomed = job.retention.expired(in_replica, dated(here))
+    middle = job.retention.giving_way(
+        [each.name for each in (*dated(here), *in_replica[-1:]) if each.name not in expired]
+    )
+    if middle and await is_short(storages, {disk.file for each in here for disk in each.disks.values()}):
+        doomed = expired | middle
+    quick = {each.name: await _quick(storages, each.disks) for each in here if each.name in doomed}
     # Another clean-up is worth waiting for. A migration or a backup may take hours, or wait for this run.
     busy = manager.gate.busy(vmid)
-    if oldest() is None or (busy is not None and busy.kind is not Kind.CLEAN_UP):
+    if not quick or (busy is not None and busy.kind is not Kind.CLEAN_UP):
         return
-    held = [await _quick(storages, each.disks) for each in expiring(registry.config(vmid), job.id)]
-    async with manager.gate.hold(removal(vmid, stays_in_sync=not any(held))):
-        while (snapshot := oldest()) is not None:
-            disks = await present_disks(manager, storages, vmid)
-            await disks.delete(await _quick(storages, snapshot.disks), snapshot.name, log)
+    async with manager.gate.hold(removal(vmid, stays_in_sync=not any(quick.values()))):
+        for snapshot in (each for each in deletable() if each.name in quick):
+            disks, name = await present_disks(manager, storages, vmid), snapshot.name
+            await disks.delete(await _quick(storages, snapshot.disks), name, log)
             config = registry.config(vmid)
-            await registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
-            log.line(
-                detail(
-                    f"restore point '{snapshot.name}' has expired, because job {job.id} keeps {job.points}"
+            await registry.replace(config, tree.deleted(config, name), who="root@pam")
+            if name in expired:
+                log.line(
+                    detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.retention}")
                 )
-            )
+            else:
+                log.warn(f"restore point '{name}' has given way, because its storage is nearly full")
 
 
 async def _quick(storages: Storages, disks: Mapping[str, Disk]) -> dict[str, Disk]:

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections import defaultdict
 from collections.abc import Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
-from kvorum.replication.copies.last_state import LastState, LastStates
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import sync_job
+from kvorum.replication.records.index import LastState
+from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages
 from kvorum.store import Store
 
 SHORT_FRACTION = 0.1
 """Space is short if no more than this part of a storage is free."""
 MAX_NAMED = 5
+NOTICE_S = 24 * 3600
+"""How long the notice about restore points that have given way stays."""
 
 
 async def find_problems(store: Store, storages: Storages, last_states: LastStates) -> list[Problem]:
@@ -36,6 +42,23 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
         if status.total and status.avail <= SHORT_FRACTION * status.total:
             problems.append(_in_the_way(store.node, storage, by_storage[storage]))
     return problems
+
+
+async def find_thinned(store: Store, replicas: Replicas) -> list[Problem]:
+    """Returns a notice for each replica on this node whose restore points have recently given way."""
+    return [
+        Problem(
+            code="replica-thinned",
+            severity=Severity.NOTICE,
+            object=Object.guest(replica.vmid),
+            message=f"The replica of {replica.type.label(replica.vmid)} keeps less history, because space on "
+            f"node {store.node} has run short. Its newest and oldest states stay.",
+            remedy="Check that the guest is meant to write so much. Then free some space, or keep less.",
+            values={"vmid": replica.vmid, "target": store.node},
+        )
+        for replica in await asyncio.to_thread(replicas.all)
+        if abs(time.time() - replica.gave_way_at) < NOTICE_S
+    ]
 
 
 def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:

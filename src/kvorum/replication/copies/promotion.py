@@ -59,7 +59,6 @@ from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.storage.roles.clones import Bases
 from kvorum.store import Edit, File, Store, edit_files
 
 
@@ -135,10 +134,11 @@ class Promoter:
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
         job = jobs(store).get(record.job)
-        keeps_history = not record.session or job is None or job.points > 1
         if replica is not None and not after.template:
-            points = across_failover(replica, log, keeps_history=keeps_history, has_tpm=TPM in copy.disks)
-            after = with_points(judge, after, replica, points)
+            points = across_failover(
+                replica, job, log, is_in_sync=bool(record.session), has_tpm=TPM in copy.disks
+            )
+            after = with_points(judge, after, replica, points, expires=job is not None)
         record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
@@ -233,7 +233,7 @@ class Promoter:
             assert disk.volume is not None
             kind = self._storages.of(disk.volume)
             if kind.format(disk.volume) in kind.capabilities.clones:
-                bases[disk.file] = str(await Bases.of(kind).make_base(disk.volume))
+                bases[disk.file] = str(await self._storages.volumes.make_base(disk.volume))
         await self._manager.registry.replace(config, renamed(config, bases), who="root@pam", moved=bases)
 
     async def release_replica(self, job: str, log: TaskLog) -> bool:

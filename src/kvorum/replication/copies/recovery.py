@@ -237,9 +237,9 @@ class Recoveries:
             kind = self._storages.of(volume)
             name = Allocation.of(kind).reassigned_name(volume, config.vmid, names.rest(disk))
             if not await kind.exists(name):
-                await self._receiver.renames.forget(name)
+                await self._storages.volumes.forget_lost(name)
                 await durable.in_thread(operation.record_volume, name)
-                await Allocation.of(kind).hand_over(volume, config.vmid, names.rest(disk))
+                await self._storages.volumes.rename(volume, config.vmid, names.rest(disk))
                 disks[key] = ReplicaDisk(str(name), await kind.size(name))
         return replace(local, disks=disks)
 

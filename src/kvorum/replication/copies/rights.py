@@ -9,9 +9,9 @@ from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.registry import Registry, config_file
 from kvorum.interface import Context
-from kvorum.replication.copies.last_state import LastState
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.records import primary
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.replica import Replica
 from kvorum.storage import identities
 from kvorum.storage.rights import covers_earlier_vms, refusal_of_earlier

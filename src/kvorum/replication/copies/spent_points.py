@@ -25,9 +25,9 @@ from kvorum.replication.records import primary
 from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import Replicas
+from kvorum.replication.transfer.storages import is_short
 from kvorum.storage import Storages
 from kvorum.storage.images import qcow2_snapshots
-from kvorum.storage.space import reserve_bytes
 
 log = logging.getLogger(__name__)
 
@@ -73,9 +73,9 @@ class SpentPoints:
         if not (spent := await self._find(vmid)):
             self._clean[vmid] = version
         for volume, name in spent:
-            is_short = await self._is_short(volume.storage)
+            is_urgent = await is_short(self._storages, [str(volume)])
             is_resting = not manager.running(vmid) and self._stopped.get(vmid) == manager.gate.use_count(vmid)
-            if not (is_resting or is_short) or manager.gate.busy(vmid) or manager.registry.lock(vmid):
+            if not (is_resting or is_urgent) or manager.gate.busy(vmid) or manager.registry.lock(vmid):
                 continue
             async with manager.gate.hold(removal(vmid, stays_in_sync=is_resting)):
                 if manager.registry.file(vmid).version == version and await self._is_own(vmid, volume):
@@ -100,8 +100,3 @@ class SpentPoints:
         store, replicas = self._manager.store, await asyncio.to_thread(self._replicas.of, vmid)
         is_primary = primary.node_of(store, vmid) in ("", store.node)
         return is_primary and all(str(volume) not in replica.all_volumes for replica in replicas)
-
-    async def _is_short(self, storage: str) -> bool:
-        """Returns whether a storage is down to twice its reserve."""
-        status = (await self._storages.space.look([storage])).get(storage)
-        return status is not None and status.avail < 2 * reserve_bytes(status)

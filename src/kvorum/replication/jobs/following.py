@@ -34,9 +34,12 @@ from kvorum.replication.records import carried, contents, verified
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.freshness import Freshness, Unusable
 from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.replica import PREFIX
+from kvorum.replication.records.retention import Dated, in_disks
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer import renewal
 from kvorum.replication.transfer.progress import Progress
+from kvorum.replication.transfer.room import DoesNotFit
 from kvorum.replication.transfer.source import Sender, Sent, replicated
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions
@@ -174,6 +177,13 @@ class Follower:
         except Interrupted as error:
             log.line(f"{error}, so the run begins again")
             return await self.run(job, log, forced=forced, extra=extra)
+        except DoesNotFit:
+            if not (count := await self._sender.make_room(job)):
+                raise
+            log.warn(
+                f"the run does not fit on node '{job.target}', so restore points have given way ({count})"
+            )
+            return await self.run(job, log, forced=forced, extra=extra)
         self._baselines[job.id] = renewal.Baseline(sent.id, tpm)
         if not sent.extra:
             await self._expire_snapshots(job, log)
@@ -202,11 +212,13 @@ class Follower:
         return self._sender.progress[job]
 
     async def _expire_snapshots(self, job: Job, log: TaskLog) -> None:
-        """Let a new restore point displace one that a migration has turned into a snapshot."""
+        """Let a new restore point displace one that lies in the guest's own disks."""
         try:
-            if point_snapshots.expiring(self._manager.registry.config(job.vmid), job.id):
+            if in_disks(self._manager.registry.config(job.vmid), job.id):
                 rows = msgspec.convert(await self._sender.call(job, "points"), list[dict[str, Any]])
-                times = [int(row["time"]) for row in rows]
+                times = [
+                    Dated(PREFIX + row["point"], row["time"]) for row in rows[::-1] if "until" not in row
+                ]
                 await point_snapshots.expire(self._manager, self._storages, job, times, log)
         except KvorumError as error:
             log.warn(f"an expired restore point stays until the next run: {error}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import Annotated, Literal
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError
@@ -24,6 +24,7 @@ from kvorum.interface import (
 from kvorum.interface.formats import ScheduleOrNever
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.records.config import FILE, GUARDS
+from kvorum.replication.records.retention import MAX_POINTS, Retention
 from kvorum.store import Store
 
 Row = dict[str, object]
@@ -56,7 +57,26 @@ Rate = Annotated[
     ),
 ]
 Points = Annotated[
-    int | None, Field(ge=1, le=1000, description="How many restore points the target keeps. Default: 1.")
+    int | None,
+    Field(ge=1, le=MAX_POINTS, description="How many restore points the target keeps. Default: 1."),
+]
+
+
+def _rules(text: str | None) -> str | None:
+    return None if text is None else str(Retention.parse(text))
+
+
+PrunePoints = Annotated[
+    str | None,
+    Field(
+        alias="prune-points",
+        max_length=256,
+        description=(
+            "Which restore points stay, by a backup's rules such as keep-last=3,keep-hourly=24. It replaces "
+            "'points'. When space runs short, the middle points give way."
+        ),
+    ),
+    AfterValidator(_rules),
 ]
 Mode = Annotated[
     Literal["async", "sync"] | None,
@@ -122,6 +142,7 @@ class CreateParameters(ReplicationId):
     schedule: Times = None
     rate: Rate = None
     points: Points = None
+    prune_points: PrunePoints = None
     boot_test: BootTest = None
     trim: Trim = None
     verify: Verify = None

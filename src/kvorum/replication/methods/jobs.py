@@ -11,7 +11,7 @@ from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.features import QUIET_RUNS
+from kvorum.core.features import QUIET_RUNS, THINNED_POINTS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
@@ -36,6 +36,7 @@ from kvorum.replication.methods.job_list import (
     Freeze,
     Mode,
     Points,
+    PrunePoints,
     Rate,
     ReplicationId,
     Times,
@@ -68,6 +69,7 @@ _REMOVABLE = {
     "schedule",
     "rate",
     "points",
+    "prune-points",
     "mode",
     "trim",
     "verify",
@@ -85,6 +87,7 @@ class UpdateParameters(ReplicationId):
     schedule: Times = None
     rate: Rate = None
     points: Points = None
+    prune_points: PrunePoints = None
     boot_test: BootTest = None
     trim: Trim = None
     verify: Verify = None
@@ -138,8 +141,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
     _check_type(store, vmid, p)
-    if p.freeze is not None:
-        await need_feature(store, QUIET_RUNS)
+    await _check_options(store, p)
     if source == p.target:
         raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
@@ -227,8 +229,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     _check_right(ctx, vmid)
     job_row(ctx, p.id)
     _check_type(ctx.store, vmid, p)
-    if p.freeze is not None:
-        await need_feature(ctx.store, QUIET_RUNS)
+    await _check_options(ctx.store, p)
     if p.remove_job == "full":
         await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -241,6 +242,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         delete.add("disable")
     if p.mode == "async":
         delete.add("mode")
+    if p.points is not None or p.prune_points is not None:
+        delete |= {"points", "prune-points"} - settings.keys()
     job, source = jobs(ctx.store).get(p.id), owners(ctx.store.guests()).get(vmid)
     if p.mode == SYNC and job is not None and source is not None and not job.is_sync:
         await _check_sync(ctx, p.id, source, job.target)
@@ -344,6 +347,15 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
         ).because(ErrorCode.LAST_COPY, vmid=vmid, job=id)
 
 
+async def _check_options(store: Store, p: CreateParameters | UpdateParameters) -> None:
+    if p.freeze is not None:
+        await need_feature(store, QUIET_RUNS)
+    if p.prune_points is not None:
+        if p.points is not None:
+            raise ParameterError({"prune-points": f"it replaces 'points'; write keep-last={p.points} in it"})
+        await need_feature(store, THINNED_POINTS)
+
+
 def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
     values = {
         "schedule": p.schedule,
@@ -352,6 +364,7 @@ def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:
         "remove_job": p.remove_job,
         "boot-test": p.boot_test,
         "trim": p.trim,
+        "prune-points": p.prune_points,
         "verify": p.verify,
         "mode": p.mode if p.mode == SYNC else None,
     }

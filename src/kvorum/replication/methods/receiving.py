@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 import msgspec
 from pydantic import Field
@@ -86,6 +86,8 @@ class PointRow(TypedDict):
     time: int
     size: int
     disks: str
+    until: NotRequired[int]
+    """For a point that undoes going back: when it expires."""
 
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -155,16 +157,14 @@ def point_rows(replica: Replica | None) -> list[PointRow]:
     """Returns the restore points as rows of the API, the newest first."""
     if replica is None:
         return []
-    sizes = space(replica)
-    return [
-        {
-            "point": point.id,
-            "time": int(point.at),
-            "size": sizes[point.id],
-            "disks": " ".join(point.disks),
-        }
-        for point in reversed(replica.points)
-    ]
+    sizes, rows = space(replica), list[PointRow]()
+    for point in reversed(replica.points):
+        rows.append(
+            PointRow(point=point.id, time=int(point.at), size=sizes[point.id], disks=" ".join(point.disks))
+        )
+        if point.until:
+            rows[-1]["until"] = int(point.until)
+    return rows
 
 
 @method("POST", f"{_PATH}/begin", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -227,6 +227,12 @@ async def free_space(ctx: Context, p: ReplicaPath) -> dict[str, object]:
 async def give_up(ctx: Context, p: ReplicaPath) -> None:
     """End a run that does not fit on the node, and free the space of what it has written."""
     await ctx.service(Receiver).give_up(p.id)
+
+
+@method("POST", f"{_PATH}/give-way", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def give_way(ctx: Context, p: ReplicaPath) -> int:
+    """Remove some middle restore points for a run that does not fit, and get their number."""
+    return await ctx.service(Receiver).give_way(p.id)
 
 
 @method("POST", f"{_PATH}/complete", permission=NodeOnly(), where=Where.NODE, protected=True)

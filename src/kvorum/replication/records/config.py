@@ -15,6 +15,7 @@ from kvorum.core import sections
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import DISABLE, Guards
 from kvorum.core.sections import Section
+from kvorum.replication.records.retention import MAX_POINTS, ONE_POINT, Retention
 from kvorum.store import Store
 
 FILE = "replication.cfg"
@@ -49,8 +50,7 @@ class Job:
     """Whether the replica stays when the job is removed (``remove_job local``)."""
     rate_bytes_s: float = 0.0
     """The speed limit; 0 means no limit."""
-    points: int = 1
-    """The number of restore points that the target keeps."""
+    retention: Retention = ONE_POINT
     boot_test: CalendarEvent | None = None
     """The schedule on which the target tests whether the replica boots, or ``None`` for no tests."""
     is_sync: bool = False
@@ -61,6 +61,11 @@ class Job:
     """The schedule on which the replica is verified, or ``None`` for never."""
     freezes: bool = True
     """Whether scheduled runs freeze a VM's file systems. New jobs get ``freeze 0``; older ones lack it."""
+
+    @property
+    def points(self) -> int:
+        """The greatest number of restore points that the job keeps."""
+        return self.retention.most
 
 
 def jobs(store: Store) -> Mapping[str, Job]:
@@ -126,7 +131,6 @@ def _job(section: Section) -> Job | None:
         rate = float(section.options.get("rate", "0")) * MB
     except ValueError:
         rate = 0.0
-    points = section.options.get("points", "1")
     verify = section.options.get("verify", VERIFY)
     return Job(
         id=section.id,
@@ -141,10 +145,20 @@ def _job(section: Section) -> Job | None:
         removing="remove_job" in section.options,
         keeps_replica=section.options.get("remove_job") == "local",
         rate_bytes_s=rate,
-        points=max(1, int(points)) if points.isdecimal() else 1,
+        retention=_retention(section.options),
         is_sync=section.options.get("mode") == SYNC,
         freezes=section.flag("freeze", True, invalid=True),
     )
+
+
+def _retention(options: Mapping[str, str]) -> Retention:
+    if "prune-points" not in options:
+        points = options.get("points", "1")
+        return Retention.last(int(points)) if points.isdecimal() else ONE_POINT
+    try:
+        return Retention.parse(options["prune-points"])
+    except ValueError:  # the file's check reports the typo, which must not delete the history
+        return Retention.parse(f"keep-last={MAX_POINTS}")
 
 
 def _event(text: str) -> CalendarEvent | None:

@@ -13,13 +13,15 @@ This module does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum
 from typing import Protocol, TypeAlias
 
 import msgspec
 
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.configs import parse_config
+from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
 
@@ -78,6 +80,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """For a sealed point: the earlier point whose dirty bitmap covers this one too."""
     state: State | None = None
     """The id of the state that a run has sent. A sealed point has the writes of ``session`` on top of it."""
+    until: float = 0.0
+    """For a point that undoes a rollback: until when it stays, whatever its job keeps, in Unix seconds."""
 
     def state_with(self, session: str = "") -> State | None:
         """Returns the id of the point's content, or of what a later ``session`` has made of it."""
@@ -85,9 +89,12 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self.state, session=session) if self.state and session else self.state
 
     def undoes_rollback(self, now: float) -> bool:
-        """Returns whether a rollback has saved the guest's disks in this point, within ``UNDO_S``."""
-        is_saved = not self.extra and f"lock: {ROLLBACK_LOCK}" in self.config.splitlines()
-        return is_saved and abs(now - self.at) < UNDO_S
+        """Returns whether a rollback has saved the guest's disks in this point, which has not expired."""
+        return now < self.until < now + 2 * UNDO_S  # a clock that was ahead must not keep it for years
+
+    def renamed(self, name: Callable[[str], str]) -> Point:
+        """Returns the point in which ``name`` has replaced each volume."""
+        return msgspec.structs.replace(self, disks={key: name(each) for key, each in self.disks.items()})
 
     @property
     def bitmap_id(self) -> str:
@@ -160,6 +167,10 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The id of a restore point that was recorded before its snapshots, because a guest was waiting."""
     draft: Draft | None = None
     """If there is one, it alone says what the volumes have."""
+    inherited: tuple[Point, ...] = ()
+    """The restore points in a former primary's disks. They join ``points`` with the first complete run."""
+    gave_way_at: float = 0.0
+    """When restore points last went for lack of space, in Unix seconds."""
 
     @property
     def type(self) -> GuestType:
@@ -239,19 +250,68 @@ def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
     return {key for key in known if replica.volumes[key][1] < sizes[key] or key in replica.detoured}
 
 
-def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
-    """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
+def with_undo_times(replica: Replica) -> Replica:
+    """Returns the record in which each point that undoes a rollback has its ``until``.
+
+    A run's messages and Kvorum 0.5's records show such a point only by the lock in its configuration.
+    """
+    points = []
+    for point in replica.points:
+        is_saved = not point.extra and f"lock: {ROLLBACK_LOCK}" in point.config.splitlines()
+        points.append(msgspec.structs.replace(point, until=point.at + UNDO_S) if is_saved else point)
+    return msgspec.structs.replace(replica, points=tuple(points))
+
+
+def history(replica: Replica) -> list[Point]:
+    """Returns the restore points that the job's retention counts."""
+    return [each for each in replica.points if not (each.extra or each.until)]
+
+
+def _lasting(replica: Replica, keep: Retention) -> list[Point]:
+    """Returns the restore points that have not expired by the time of the newest one."""
+    newest, regular, expired = replica.points[-1], history(replica), set[str]()
+    if regular and regular[-1] is newest:
+        has_others = f"[{PREFIX}" in newest.config
+        others = in_disks(parse_config(replica.vmid, newest.config), replica.job) if has_others else []
+        expired = keep.expired([Dated(each.snapshot, each.at) for each in regular], dated(others))
+    kept = {newest.snapshot, *(each.snapshot for each in regular)} - expired
+    return [each for each in replica.points if each.snapshot in kept or each.undoes_rollback(newest.at)]
+
+
+def _only(points: Sequence[Point], ids: Collection[str]) -> tuple[Point, ...]:
+    """Returns some of the points. Each also counts the bytes of those that go between it and the last one."""
+    kept, skipped_bytes = list[Point](), 0
+    for point in points:
+        if point.id in ids:
+            kept.append(msgspec.structs.replace(point, sent_bytes=point.sent_bytes + skipped_bytes))
+            skipped_bytes = 0
+        elif kept:
+            skipped_bytes += point.sent_bytes
+    return tuple(kept)
+
+
+def thinned(replica: Replica, keep: Retention, held: Collection[str], now: float) -> Replica:
+    """Returns the record without the restore points that give way for lack of space."""
+    going = keep.giving_way([each.id for each in history(replica)]).difference(held)
+    if not going or replica.before_loss:
+        return replica
+    points = _only(replica.points, {each.id for each in replica.points} - going)
+    return msgspec.structs.replace(replica, points=points, gave_way_at=now)
+
+
+def completed(replica: Replica, point: Point, keep: Retention, held: Collection[str] = ()) -> Replica:
+    """Returns the replica's record with ``point`` added, and without the restore points that expire.
 
     An extra point displaces only extra points. So a stop never displaces the point that the user wants to
     roll back to. Nor does a point that undoes a rollback, which stays for ``UNDO_S``.
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
-    points = (*replica.points, msgspec.structs.replace(point, disks=disks))
-    undoing = [each for each in points if each.undoes_rollback(point.at)]
-    regular = [each for each in points if not each.extra and each not in undoing]
-    newest = regular[-max(1, keep) :] if points[-1] in regular else [*regular, points[-1]]
-    retained = tuple(each for each in points if each in newest or each in undoing or each.id in held)
+    inherited = (each for each in replica.inherited if {*each.disks.values()} <= {*replica.all_volumes})
+    points = (*inherited, *replica.points, msgspec.structs.replace(point, disks=disks))
+    replica = with_undo_times(msgspec.structs.replace(replica, points=points, inherited=()))
+    kept = {*held, *(each.id for each in _lasting(replica, keep))}
+    retained = _only(replica.points, kept)
     session = "" if point.session else replica.session
     return msgspec.structs.replace(
         replica,
@@ -265,19 +325,21 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     )
 
 
-def renewed(replica: Replica, id: str, at: float, config: str, keep: int) -> Replica | None:
+def renewed(replica: Replica, id: str, at: float, config: str, keep: Retention) -> Replica | None:
     """Returns the record in which the newest restore point ``id`` has the time ``at``.
 
     Returns ``None`` if that point has another configuration, or if a new point would let others expire.
+    Nor does a point leave its hour or day, for which the rules keep it.
     """
     point = replica.newest
     if point is None or (point.id, point.config) != (id, config) or replica.lent or replica.owed:
         return None
-    if point.extra or sum(not each.undoes_rollback(at) for each in replica.points) > keep:
+    if point.extra or keep.tells_apart(point.at, at):
         return None
-    return msgspec.structs.replace(
+    after = msgspec.structs.replace(
         replica, points=(*replica.points[:-1], msgspec.structs.replace(point, at=at))
     )
+    return after if len(_lasting(after, keep)) == len(after.points) else None
 
 
 def sealed(replica: Replica, at: float) -> Replica:
@@ -285,7 +347,7 @@ def sealed(replica: Replica, at: float) -> Replica:
     base = replica.points[-1]
     point = msgspec.structs.replace(
         base, id=replica.session, at=max(at, base.at + 0.001), sent_bytes=0, extra=True,
-        session=replica.session, base=base.bitmap_id,
+        session=replica.session, base=base.bitmap_id, until=0.0,
     )  # fmt: skip
     return msgspec.structs.replace(
         replica, points=(*replica.points, point), before_loss=(), session="", deferred=point.id
@@ -384,16 +446,13 @@ def with_labels(replica: Replica, volume: str, labels: Labels) -> Replica:
 
 def renamed(replica: Replica, name: Callable[[str], str]) -> Replica:
     """Returns the record in which ``name`` has replaced the id of each volume."""
-
-    def moved(point: Point) -> Point:
-        return msgspec.structs.replace(point, disks={key: name(each) for key, each in point.disks.items()})
-
     return msgspec.structs.replace(
         replica,
         volumes={key: (name(volume), size) for key, (volume, size) in replica.volumes.items()},
         all_volumes=tuple(map(name, replica.all_volumes)),
-        points=tuple(map(moved, replica.points)),
-        before_loss=tuple(map(moved, replica.before_loss)),
+        points=tuple(each.renamed(name) for each in replica.points),
+        before_loss=tuple(each.renamed(name) for each in replica.before_loss),
+        inherited=tuple(each.renamed(name) for each in replica.inherited),
         snapshots={name(volume): labels for volume, labels in replica.snapshots.items()},
         kept=tuple(map(name, replica.kept)),
     )
@@ -416,7 +475,8 @@ def space(replica: Replica) -> dict[str, int]:
 
 def orphaned_snapshots(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
     """Returns a volume's ``replica-…`` snapshots that belong to no restore point."""
-    referenced = {point.snapshot for point in replica.points if volume in point.disks.values()}
+    points = (*replica.inherited, *replica.points)
+    referenced = {point.snapshot for point in points if volume in point.disks.values()}
     referenced |= replica.snapshots.get(volume, {}).keys()
     return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in referenced)
 

@@ -127,7 +127,7 @@ class NewReplica:
             self._record,
             volumes={key: (volume, await self._volumes.size(volume)) for key, volume in new.items()},
             all_volumes=tuple(dict.fromkeys((*new.values(), *held))),
-            points=(*(_point(each, renamed) for each in earlier), last),
+            points=(*(point_of(each, renamed) for each in earlier), last),
             snapshots={volume: labels for volume, labels in held.items() if labels},
             kept=tuple(volume for volume in held if volume not in reused),
             lent=True,
@@ -198,11 +198,12 @@ def has_snapshots(storages: Storages, volume: VolumeId) -> bool:
     return kind.format(volume) in kind.capabilities.snapshots
 
 
-def _point(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:
+def point_of(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:
+    """Returns a restore point that lies in a guest's disks, with the volumes that ``renamed`` gives them."""
     settings = {key: value for key, value in snapshot.settings.items() if key not in ("parent", "snaptime")}
     return Point(
         id=snapshot.name.removeprefix(PREFIX),
         at=snapshot.taken_at,
-        disks={key: renamed[disk.file] for key, disk in snapshot.disks.items()},
+        disks={key: renamed[disk.file] for key, disk in snapshot.disks.items() if disk.file in renamed},
         config="".join(f"{key}: {value}\n" for key, value in settings.items()),
     )

@@ -10,25 +10,26 @@ import asyncio
 import contextlib
 import itertools
 import secrets
+import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
-from pathlib import Path
 
 import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
+from kvorum.core.intents import Unreadable
 from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
+from kvorum.replication.records.indexes import Indexes, vmid_of
 from kvorum.replication.records.replica import Labels, Point, Replica
+from kvorum.replication.records.retention import ONE_POINT, Retention
 from kvorum.replication.transfer.messages import KEPT, NO_SNAPSHOTS, Change, Disk, Snapshots
 from kvorum.replication.transfer.volumes import Volumes
-from kvorum.storage import names
 from kvorum.storage.errors import NotADiskImage
 
 GiveWay = Callable[[bool], Awaitable[None]]
@@ -51,9 +52,10 @@ class Replicas:
     Only one task at a time may change a job's record.
     """
 
-    def __init__(self, volumes: Volumes, folder: Path) -> None:
+    def __init__(self, volumes: Volumes, indexes: Indexes) -> None:
         self._volumes = volumes
-        self._folder = folder
+        self.indexes = indexes
+        indexes.on_renamed.append(self._note_rename)
         self._tidied: set[str] = set()
         """The jobs whose replicas are known to have no leftover volumes or snapshots."""
         self.changed = Signal()
@@ -76,15 +78,11 @@ class Replicas:
         self._known = set[str]()
         """The volumes that this daemon has had at their newest restore point, and has not missed since."""
         self._warnings = defaultdict[str, list[str]](list)
-        self._cache: dict[str, Replica] = {}
-        """A cache of the records that this object has written, because a run needs its record many times."""
-        self._listed: dict[str, tuple[object, Replica | None]] = {}
-        """Each record at the last call of ``all``, after the values that show whether it has changed."""
 
     def read(self, job: str) -> Replica | None:
         """Returns the record of a job. Raises ``ReplicationError`` if it can't be read. This call blocks."""
         try:
-            return self._record(job).read()
+            return self.indexes.replica(job)
         except Unreadable as error:
             raise ReplicationError(
                 f"replication job {job} can't run until its record on the target is repaired or removed "
@@ -96,24 +94,22 @@ class Replicas:
 
         Unlike ``read``, this does not block the event loop.
         """
-        return self._cache.get(job) or await asyncio.to_thread(self.read, job)
+        known = self.indexes.known(vmid_of(job)).records.replica(job)
+        return known or await asyncio.to_thread(self.read, job)
+
+    def _begun(self, job: str) -> Replica:
+        """Returns a record that has just been read or written. Raises ``ReplicationError`` if it has gone."""
+        if (replica := self.indexes.known(vmid_of(job)).records.replica(job)) is None:
+            raise ReplicationError(f"replication job {job}: this node has no replica")
+        return replica
 
     def all(self) -> list[Replica]:
         """Returns all records that can be read. This call blocks."""
-        before, listed = self._listed, {}
-        for path in sorted(self._folder.glob(f"*{SUFFIX}"), key=str):
-            with contextlib.suppress(OSError, Unreadable):
-                job, file = path.stem, path.stat()
-                stamp = file.st_ino, file.st_ctime_ns, file.st_size, self._cache.get(job)
-                is_known = job in before and before[job][0] == stamp
-                listed[job] = before[job] if is_known else (stamp, self._record(job).read())
-        self._listed = listed
-        return [replica for _, replica in listed.values() if replica is not None]
+        return [replica for each in self.indexes.all().values() for replica in each.records.replicas]
 
     def of(self, vmid: int) -> list[Replica]:
         """Like ``all``, for one guest."""
-        records = read_all(self._folder, Replica, prefix=f"{vmid}-")
-        return [replica for _, replica in records if isinstance(replica, Replica)]
+        return list(self.indexes.of(vmid).records.replicas)
 
     def existing(self) -> list[Replica]:
         """Like ``all``, but leaves out the volumes that ``find_vanished`` has missed. This call blocks."""
@@ -172,7 +168,7 @@ class Replicas:
 
         While this daemon was not running, anything may have replaced a volume and left its snapshots.
         """
-        replica = self._cache[job]
+        replica = self._begun(job)
         return [
             key
             for key, disk in self._receiving[job].items()
@@ -185,7 +181,7 @@ class Replicas:
 
         If a newer snapshot forbids that, the disk is compared instead. Raises ``KvorumError``.
         """
-        replica = core.undrafted(_check_sealed(self._cache[job]))
+        replica = core.undrafted(_check_sealed(self._begun(job)))
         for key in keys:
             (volume, size), point = replica.volumes[key], replica.points[-1]
             await self._write(core.detoured(replica, key))
@@ -194,7 +190,7 @@ class Replicas:
                 await self._volumes.grow(volume, size)
                 await self._write(replica)
                 self._known.add(volume)
-            replica = self._cache[job]
+            replica = self._begun(job)
         return replica
 
     def is_receiving(self, job: str) -> bool:
@@ -205,7 +201,6 @@ class Replicas:
         """Like ``reset`` of the ``unknown`` disks, without a run. Raises ``KvorumError``."""
         if (replica := await self.current(job)) is None or replica.session:
             return
-        self._cache[job] = replica
         await self.take_owed(job)
         # The rollback of a qcow2 image costs nothing, unless another tool has written to it.
         known = {name for name in self._known if not name.endswith(".qcow2")}
@@ -320,7 +315,7 @@ class Replicas:
         replica = msgspec.structs.replace(replica, volumes=volumes, unfinished=unfinished)
         if replica != stored:
             await self._write(replica)  # the record must be on disk before the volumes get any data
-        self._receiving[job], self._wanted[job], self._cache[job] = disks, snapshots.wanted, replica
+        self._receiving[job], self._wanted[job] = disks, snapshots.wanted
         return replica, fresh
 
     async def _without_lost(self, replica: Replica) -> Replica:
@@ -447,12 +442,12 @@ class Replicas:
         return any(job_id == job for job_id, _ in self._readers)
 
     async def complete(
-        self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None, *,
-        defers: bool = False,
+        self, job: str, point: Point, keep: Retention = ONE_POINT, open_volumes: OpenVolumes | None = None, *,
+        defers: bool = False, is_short: bool = False,
     ) -> Replica:  # fmt: skip
         """Make a restore point from the current content of a job's replica.
 
-        The newest ``keep`` restore points are kept, and so are those that are being read. If another process
+        Restore points that are being read don't expire, or give way if space ``is_short``. If another process
         has some of the replica's volumes open for writing, their snapshots are taken through
         ``open_volumes``. With ``defers``, the volumes are flushed and closed: the point is then owed, and the
         next run cleans up. Raises ``KvorumError``.
@@ -464,6 +459,8 @@ class Replicas:
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
         after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
+        if is_short:
+            after = core.thinned(after, keep, held, point.at)
         needed = carried.pruned(after, self._wanted[job], self._receiving[job]).kept
         after = msgspec.structs.replace(after, kept=needed)
         assert after.newest is not None
@@ -481,8 +478,21 @@ class Replicas:
         await self._write(after)
         self._known.update(volumes.values())
         self._receiving.pop(job, None)
-        self._expired[job] = tuple(old for old in replica.points if old not in after.points)
+        before = (
+            *(each for each in replica.inherited if each.disks.items() <= volumes.items()),
+            *replica.points,
+        )
+        self._expired[job] = tuple(old for old in before if core.find_point(after, old.id) is None)
         return after
+
+    async def give_way(self, replica: Replica, keep: Retention) -> int:
+        """Remove middle restore points from closed volumes. Returns their number. Raises ``KvorumError``."""
+        held = [id for job, id in self._readers if job == replica.job]
+        if (after := core.thinned(replica, keep, held, time.time())) != replica:
+            self._tidied.discard(replica.job)
+            await self._write(after)
+            await self._tidy(after)
+        return len(replica.points) - len(after.points)
 
     async def renew(self, replica: Replica, disks: Mapping[str, Disk], snapshots: Snapshots) -> bool:
         """Write a record from ``renewed``, unless a run would have work to do. Raises ``KvorumError``."""
@@ -598,16 +608,9 @@ class Replicas:
         if (replica := await self.current(job)) is not None and replica.lent != lent:
             await self._write(msgspec.structs.replace(replica, lent=lent))
 
-    async def record_rename(self, old: VolumeId, new: VolumeId) -> None:
-        """Update the record that lists a renamed volume. Raises ``KvorumError``."""
+    def _note_rename(self, old: VolumeId) -> None:
         self._known.discard(str(old))
-        paths = await asyncio.to_thread(lambda: list(self._folder.glob(f"{names.owner(old)}-*{SUFFIX}")))
-        for job in (path.name.removesuffix(SUFFIX) for path in paths):
-            with contextlib.suppress(Unreadable):  # a damaged record claims whatever its text names
-                replica = self._cache.get(job) or await asyncio.to_thread(self._record(job).read)
-                after = replica and core.renamed(replica, lambda name: names.after_rename(name, old, new))
-                if after is not None and after != replica:
-                    await self._write(after)
+        self.changed.notify()
 
     async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
@@ -652,13 +655,14 @@ class Replicas:
         replica = await self.current(job)
         if replica is None or not replica.points:
             return ""
-        taken = {each.job for each in await asyncio.to_thread(self.all)}
+        taken = {each.job for each in await asyncio.to_thread(self.of, replica.vmid)}
         ids = (f"{replica.vmid}-{number}" for number in itertools.count(ASIDE))
         id = next(each for each in ids if each not in taken)
-        await self._write(msgspec.structs.replace(replica, job=id, abandoned=True))
-        self._cache.pop(job, None)
+        aside = msgspec.structs.replace(replica, job=id, abandoned=True)
+        await durable.in_thread(
+            self.indexes.edit, replica.vmid, lambda index: index.with_replica(aside).without_replica(job)
+        )
         self._tidied.discard(job)
-        await durable.in_thread(self._record(job).remove)
         self.changed.notify()
         return id
 
@@ -684,16 +688,16 @@ class Replicas:
                         await self._volumes.delete_snapshot(volume, name)
             # Empty the record first, so that no run can build on a half-removed replica.
             empty = msgspec.structs.replace(replica, points=(), before_loss=(), volumes={}, snapshots={})
-            await self._write(msgspec.structs.replace(empty, kept=()))
+            await self._write(msgspec.structs.replace(empty, kept=(), inherited=()))
             for volume in replica.all_volumes:
                 if volume not in keeping:
                     await self._volumes.free(volume, job)
-            for known in (self._cache, self._receiving, self._wanted, self._vanished, self._expired):
+            for known in (self._receiving, self._wanted, self._vanished, self._expired):
                 known.pop(job, None)
             self._tidied.discard(job)
             self._changed_jobs.discard(job)
             self._known.difference_update(replica.all_volumes)
-            await durable.in_thread(self._record(job).remove)
+            await durable.in_thread(self.indexes.edit, replica.vmid, lambda index: index.without_replica(job))
             self.changed.notify()
 
     async def _tidy(self, replica: Replica) -> Replica:
@@ -728,18 +732,7 @@ class Replicas:
         self.changed.notify()
 
     def _write_blocking(self, replica: Replica) -> None:
-        self._cache.pop(replica.job, None)
-        try:
-            self._record(replica.job).write(replica)
-        except OSError as error:
-            raise ReplicationError(
-                f"can't write the record of replication job {replica.job} to '{self._folder}': "
-                f"{error.strerror}"
-            ) from error
-        self._cache[replica.job] = replica
-
-    def _record(self, job: str) -> Intent[Replica]:
-        return Intent(self._folder / f"{job}{SUFFIX}", Replica)
+        self.indexes.edit(replica.vmid, lambda index: index.with_replica(replica))
 
 
 def _check_sealed(replica: Replica) -> Replica:

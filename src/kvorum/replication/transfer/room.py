@@ -30,6 +30,10 @@ T = TypeVar("T")
 SAMPLES = 256
 
 
+class DoesNotFit(NoSpace):
+    """The target's storage has no space for a run."""
+
+
 class Room:
     """The free space on the target during one run. A target of Kvorum 0.3 reports none."""
 
@@ -100,7 +104,7 @@ class Room:
         return next(filter(None, reasons), "")
 
     def _error(self, reason: str) -> NoSpace:
-        return NoSpace(
+        return DoesNotFit(
             f"the replica does not fit: {reason}; free some space there, or enlarge the storage; "
             f"'{self._type.disk_command} leftovers' there lists the kept copies"
         )

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.blocks.block_set import BlockSet
 from kvorum.blocks.copier import own_thread
 from kvorum.core import reconciler
+from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -144,6 +145,13 @@ class Sender:
         finally:
             if self._kept.get(job.id) == point:
                 del self._kept[job.id]
+
+    async def make_room(self, job: Job) -> int:
+        """Have restore points give way for a run that does not fit. Returns their number."""
+        if job.retention.gives_way and job.id not in self._kept:
+            with contextlib.suppress(KvorumError):  # the run's own error says more
+                return msgspec.convert(await self.call(job, "give-way"), int)
+        return 0
 
     @contextlib.contextmanager
     def suspecting(self, job: Job, blocks: Mapping[str, BlockSet]) -> Iterator[None]:

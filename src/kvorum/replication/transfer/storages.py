@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -24,42 +23,22 @@ from kvorum.operations.migration import differences
 from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.transport.serving import serve_locally
 from kvorum.replication.records import legacy
-from kvorum.replication.records.replica import PREFIX, Replica
+from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import Source, StorageError, StorageKind, Storages
-from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import NotADiskImage, NoVolume
 from kvorum.storage.images.qcow2_snapshots import is_present_state, table_bytes
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
-from kvorum.storage.space import Need
+from kvorum.storage.space import Need, reserve_bytes
 from kvorum.storage.volumes import MEASURED_FROM_BYTES
 from kvorum.store import Store
 
-LAST_STATE = "last-state-"
-"""The name prefix of the snapshots that preserve a disk as it was when its node failed."""
 QUICK_TABLE_BYTES = 512 << 10
 """A guest may wait for a snapshot of a qcow2 image with tables up to this size. They map 4 GiB."""
-
-
-class ReplicaClaims(RecordClaimant[Replica]):
-    """The claims of the replicas on this node. The holder is the job's id."""
-
-    label = "replica"
-
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder, Replica)
-
-    def claims_of(self, record: Replica) -> Iterator[Claim]:
-        for name in record.all_volumes:
-            yield Claim(
-                name=name, type=self.label, holder=record.job,
-                reason=f"it is a replica of {record.type.label(record.vmid)} (job {record.job})",
-                remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
-                f"replica (pvesr delete-copy {record.vmid} {record.job})",
-            )  # fmt: skip
 
 
 class StorageVolumes(Volumes):
@@ -121,9 +100,6 @@ class StorageVolumes(Volumes):
         if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
             files = (config_file(self._store, self._store.node, vmid) for vmid in vmids)
             await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
-            return
-        # A crash can leave a last state's record with the volume's earlier name, so look at the volume too.
-        if any(re.fullmatch(rf"{LAST_STATE}\d{{8}}-\d{{6}}", name) for name in await self.snapshots(volume)):
             return
         try:
             await self._storages.volumes.remove(id, releasing=job)
@@ -215,6 +191,13 @@ async def has_slow_snapshots(storages: Storages, volume: str) -> bool:
         if kind.format(id) == "qcow2":
             return await kind.access(table_bytes, kind.file(id)) > QUICK_TABLE_BYTES
     return False
+
+
+async def is_short(storages: Storages, volumes: Iterable[str]) -> bool:
+    """Returns whether the storage of one of these volumes is down to twice its reserve."""
+    wanted = {volume.partition(":")[0] for volume in volumes}
+    statuses = await storages.space.look(each.id for each in storages.config().entries if each.id in wanted)
+    return any(status.avail < 2 * reserve_bytes(status) for status in statuses.values())
 
 
 async def conversion_needs(storages: Storages, old: VolumeId, size: int, *, replaces: bool) -> list[Need]:

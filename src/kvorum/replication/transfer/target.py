@@ -42,7 +42,7 @@ from kvorum.replication.transfer.reading import Reading
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.reserve import watch_reserve
 from kvorum.replication.transfer.session_host import SessionHost
-from kvorum.replication.transfer.storages import has_slow_snapshots
+from kvorum.replication.transfer.storages import has_slow_snapshots, is_short
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
@@ -295,6 +295,13 @@ class Receiver:
             await self.replica(job)
             await self.replicas.give_up(job)
 
+    async def give_way(self, job: str) -> int:
+        """Remove restore points for a run that does not fit. Returns their number. Raises ``KvorumError``."""
+        async with self.exclusive(job):
+            replica = await self.replica(job)
+            self._running(job)
+            return await self.replicas.give_way(replica, jobs(self._store)[job].retention)
+
     def forget_runs(self, keeping: Collection[str]) -> None:
         """Forget the runs of deleted jobs, except for those in ``keeping``."""
         for job in self._runs.keys() - keeping - jobs(self._store).keys():
@@ -528,7 +535,7 @@ class Receiver:
         await lock.acquire()
         try:
             self._cancel_delayed_close(job)
-            request = self._running(job)
+            request, keep = self._running(job), jobs(self._store)[job].retention
             if request.is_last:
                 await self.sessions.stop(job)
             if job not in self._served:
@@ -544,7 +551,6 @@ class Receiver:
                     await self._open(job)
             if defers := request.is_awaited and await self.is_large(await self.replica(job)):
                 await self.stop_serving(job)
-            configured = jobs(self._store).get(job)
             ended = request.session if request.is_last else ""
             new = Point(
                 id=point,
@@ -556,9 +562,11 @@ class Receiver:
                 session=ended,
                 state=request.state,
             )
-            keep = configured.points if configured is not None else 1
+            short = keep.gives_way and await is_short(self._storages, (await self.replica(job)).all_volumes)
             with self.replicas.holding(job, keep_point) if keep_point else contextlib.nullcontext():
-                replica = await self.replicas.complete(job, new, keep, await self._in_use(job), defers=defers)
+                replica = await self.replicas.complete(
+                    job, new, keep, await self._in_use(job), defers=defers, is_short=short
+                )
         except BaseException:
             try:
                 await asyncio.shield(self.stop_serving(job))
@@ -579,7 +587,7 @@ class Receiver:
         """Give the last run's restore point a later time. Returns ``False`` if the replica needs a run."""
         async with self.locks[job]:
             try:
-                request, keep = self._running(job), jobs(self._store)[job].points
+                request, keep = self._running(job), jobs(self._store)[job].retention
             except KvorumError:
                 return False
             if not await self.is_intact(job):

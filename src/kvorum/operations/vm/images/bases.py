@@ -53,7 +53,7 @@ class ImageBases:
         async def clone_if_there() -> VolumeId | None:
             for volume in (base, complete):
                 if await kind.exists(volume):
-                    await clones.make_base(volume)  # also ends a conversion that a crash has interrupted
+                    await self._storages.volumes.make_base(volume)  # also ends an interrupted conversion
                     return await clones.clone(base, None, vmid, operation.record_volume)
             return None
 
@@ -64,7 +64,7 @@ class ImageBases:
                 copied = await copy()
                 async with self._turn(kind):
                     if (clone := await clone_if_there()) is None:  # another node may have been faster
-                        await allocation.hand_over(copied, OWNER, rest)
+                        await self._storages.volumes.rename(copied, OWNER, rest)
                         await durable.in_thread(operation.record_volume, None)
                         clone = await clone_if_there()
         if clone is None:

@@ -152,7 +152,7 @@ class _Copy:
                     with contextlib.suppress(NameInUse):
                         await durable.in_thread(operation.record_volume, volume)
                         break
-            await Allocation.of(kind).hand_over(copies[target.slot], vmid, rest)
+            await self._storages.volumes.rename(copies[target.slot], vmid, rest, is_committed=True)
             options = {"discard": "on"} if kind.capabilities.thin else kind.entry.new_disk_options
             drives[target.key] = str(Disk("", options).with_volume(volume, await kind.size(volume)))
             self._log.line(f"{target.key}: imported as '{volume}'")

@@ -1,0 +1,129 @@
+"""Tests that a guest's earlier states outlast its moves, and go only by their rules."""
+
+import time
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+from guest_copies import LOCAL, OFF, copies, power
+from replica_bytes import MIB, start, write
+from small_storage import Target
+from three_nodes import TaskFailed, until
+
+from kvorum.core.ids import VolumeId
+from kvorum.replication.records import failover
+from kvorum.storage import prune
+
+
+async def fail_over(cluster):
+    old = cluster.node_of(100)
+    await cluster[old].kill()
+    await cluster.run("POST", f"/kvorum/nodes/{'n2' if old == 'n1' else 'n1'}/replicas/100-0/take-over", OFF)
+    await cluster[old].boot()
+
+
+async def migrate(cluster, target):
+    options = {"target": target, "online": 1, "with-local-disks": 1}
+    await cluster.run("POST", f"{cluster.vm(100)}/migrate", options)
+
+
+async def points(cluster):
+    entries = (await cluster.call("GET", "/kvorum/guests/100/timeline", {"backups": 0}))["entries"]
+    return {each["time"]: each["id"] for each in entries if each["kind"] == "restore-point"}
+
+
+async def cloned(cluster, copy, key="scsi0"):
+    newid = int(await cluster.call("GET", "/cluster/nextid"))
+    await cluster.run("POST", "/kvorum/copies/100/clone", {"copy": copy, "newid": newid})
+    return cluster.read(newid, key)
+
+
+async def with_last_state_in_its_disks(cluster):
+    await cluster.create(100, scsi0=LOCAL, scsi1=LOCAL, scsihw="virtio-scsi-pci", start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8, "scsi1")
+    await fail_over(cluster)
+    await cluster.run_replication(100)
+    await migrate(cluster, "n1")
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    return state["copy"], cluster.image("n1", VolumeId.parse(cluster.config(100).disks["scsi1"].file))
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_last_state_takes_its_volume_along_only_if_the_user_has_deleted_that(three_nodes, is_deleted):
+    state, image = await with_last_state_in_its_disks(cluster := three_nodes)
+    await power(cluster, "stop")
+    await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "scsi1", "force": is_deleted})
+    for _ in range(2):
+        await cluster.run_replication(100)
+    await fail_over(cluster)
+    await cluster.run_replication(100)
+    await until(lambda: not failover.of(cluster.store, 100))
+    assert await cloned(cluster, state, "scsi1") == 8
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state})
+    assert image.exists() != is_deleted
+
+
+async def test_a_disk_with_a_last_state_is_not_given_away(three_nodes):
+    state, _ = await with_last_state_in_its_disks(cluster := three_nodes)
+    await power(cluster, "stop")
+    await cluster.create(101)
+    ways = {"move_disk": {"disk": "scsi1", "target-vmid": 101}, "template": {}}
+    for way, options in ways.items():
+        with pytest.raises(TaskFailed, match=f"pvesr delete-copy 100 {state}"):
+            await cluster.run("POST", f"{cluster.vm(100)}/{way}", options)
+    assert await cloned(cluster, state, "scsi1") == 8
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state})
+    for way, options in ways.items():
+        await cluster.run("POST", f"{cluster.vm(100)}/{way}", options)
+
+
+async def test_thirty_days_leave_the_points_of_the_rules_across_migrations_and_failovers(three_nodes):
+    cluster, rules = three_nodes, "keep-last=2,keep-daily=2,keep-weekly=4"
+    days = [datetime(2024, 1, 1, 12) + timedelta(days=day) for day in range(30)]
+    clock = SimpleNamespace(monotonic=time.monotonic, time=days[0].timestamp)
+    cluster.patch.setattr("kvorum.operations.point_in_time.points.time", clock)
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    job = {"id": "100-0", "target": "n2", "schedule": "2099-1-1", "prune-points": rules}
+    await cluster.call("POST", "/cluster/replication", job)
+    ids = {}
+    for number, day in enumerate(days):
+        await cluster.write(100, number)
+        clock.time = day.timestamp
+        await cluster.run_replication(100)
+        newest_first, found = days[number::-1], await points(cluster)
+        kept = prune.indexes_to_keep(newest_first, prune.parse(rules))
+        assert found.keys() == {newest_first[index].timestamp() for index in kept}, number
+        assert all(ids.setdefault(at, id) == id for at, id in found.items())
+        if number in (9, 23):
+            await migrate(cluster, "n2")
+        elif number in (13, 26):
+            await fail_over(cluster)
+            if not cluster.runs_on(100):
+                await power(cluster, "start")
+    assert await cloned(cluster, ids[days[13].timestamp()]) == 13
+
+
+async def test_middle_points_give_way_before_a_run_fails(three_nodes):
+    cluster, target = three_nodes, Target(three_nodes, room_mib=100)
+    await start(cluster, size_mib=32)
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"prune-points": "keep-last=9"})
+
+    async def ids_after(byte, size_mib):
+        await write(cluster, byte, 0, size_mib)
+        await cluster.run_replication(100)
+        return [row["point"] for row in await cluster.call("GET", "/kvorum/replication/100-0/points")]
+
+    for byte in range(1, 7):
+        before = await ids_after(byte, 4)
+    assert len(before) == 7
+    target.room = target.used() + 6 * MIB
+    after = await ids_after(7, 4)
+    assert after[1:] == before[::2]
+    problems = await cluster.call("POST", "/cluster/problems", on="n2")
+    assert "replica-thinned" in [each["code"] for each in problems]
+    with pytest.raises(TaskFailed, match="does not fit"):
+        await ids_after(8, 32)
+    rows = await cluster.call("GET", "/kvorum/replication/100-0/points")
+    assert [row["point"] for row in rows] == [after[0], before[-1]]
