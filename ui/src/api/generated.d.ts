@@ -1238,6 +1238,7 @@ export interface Answers {
       schedule?: string;
       rate?: number | string;
       points?: number | string;
+      "prune-points"?: string;
       "boot-test"?: string;
       trim?: string;
       verify?: string;
@@ -1263,6 +1264,7 @@ export interface Answers {
       schedule?: string;
       rate?: number | string;
       points?: number | string;
+      "prune-points"?: string;
       "boot-test"?: string;
       trim?: string;
       verify?: string;
@@ -2809,7 +2811,13 @@ export interface Answers {
   "GET /kvorum/replication": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/replication/{}": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/replication/{}/points": {
-    data: Array<{ point: string; time: number; size: number; disks: string }>;
+    data: Array<{
+      point: string;
+      time: number;
+      size: number;
+      disks: string;
+      until?: number;
+    }>;
   };
   "GET /kvorum/storage-kinds": {
     data: Array<{
@@ -3828,6 +3836,7 @@ export interface Answers {
       schedule?: string;
       rate?: number | string;
       points?: number | string;
+      "prune-points"?: string;
       "boot-test"?: string;
       trim?: string;
       verify?: string;
@@ -3878,6 +3887,7 @@ export interface Answers {
       schedule?: string;
       rate?: number | string;
       points?: number | string;
+      "prune-points"?: string;
       "boot-test"?: string;
       trim?: string;
       verify?: string;
