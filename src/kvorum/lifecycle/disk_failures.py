@@ -197,6 +197,7 @@ class DiskFailures(Participant):
             guest, failure = self._manager.vm(vmid), self._current(vmid)
             if guest is not None and failure is not None and failure.is_paused and guest.status == "io-error":
                 guest.io_error = failure.error  # QEMU's status does not tell the disk from its replica
+                guest.waits_for_replica = False
         manager, signals = self._manager, (self._containers.released, self._has_probed)
         watch = Reconciler(
             "failed disks", self._watch,
