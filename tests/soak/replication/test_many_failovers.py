@@ -120,6 +120,6 @@ async def test_restore_points_from_before_a_failover_never_keep_a_guest_from_mov
         f"replica-{row['point']}" for row in await cluster.call("GET", "/kvorum/replication/100-0/points")
     ]
     assert listed[-len(points[100]) :] == newest_first
-    earlier = {"point": newest_first[0].removeprefix("replica-")}
+    earlier = {"point": newest_first[1].removeprefix("replica-")}
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", earlier)
     assert cluster.read(100) == 1

@@ -222,11 +222,10 @@ async def test_earlier_restore_points_become_snapshots_of_the_guest(
     await lost.settle()
     assert decode.call_count == 1, "the node's facts are read once for all restore points"
     config = lost.node.manager.registry.config(100)
-    assert list(tree.snapshots(config)) == [point.snapshot for point in points[:-1]]
-    for snapshot in list(tree.snapshots(config)):
-        node = lost.node
-        await node.snapshots.roll_back(100, snapshot, who="root@pam", log=lost.replication.log)
-        assert reads(lost, 0, at_mib=9)
+    assert tree.snapshots(config).keys() == {point.snapshot for point in points}
+    for point, byte in zip(points, (0, 7), strict=True):
+        await lost.node.snapshots.roll_back(100, point.snapshot, who="root@pam", log=lost.replication.log)
+        assert reads(lost, byte, at_mib=9)
 
 
 async def test_a_pending_disk_does_not_keep_the_guest_from_starting(lost: LostNode) -> None:
@@ -256,9 +255,9 @@ async def test_an_inherited_snapshot_leaves_a_shared_disk_out_and_can_be_rolled_
     await lost.replication.run()
     await lost.replication.source.manager.stop(100)
     await lost.copies()
+    snapshot = lost.replication.replica().points[0].snapshot
     await lost.take_over()
     await lost.settle()
-    (snapshot,) = tree.snapshots(node.manager.registry.config(100))
     await node.snapshots.roll_back(100, snapshot, who="root@pam", log=lost.replication.log)
     assert reads(lost, 0, at_mib=9)
     assert [disk.volume for disk in node.manager.registry.config(100).unused.values()] == [shared]
@@ -428,7 +427,7 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     await reverse.receiver.close()
 
 
-async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
+async def test_an_image_that_gives_no_answer_does_not_count_as_one_without_snapshots(
     lost: LostNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def silent(*_: object) -> bytes:
@@ -442,10 +441,10 @@ async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
     await kind.snapshot(volume, "last-state-1")
     with monkeypatch.context() as patched, pytest.raises(StorageError, match="did not answer"):
         patched.setattr(qemu_img, "run", silent)
-        await volumes.free(str(volume), "100-0")
+        await volumes.snapshots(str(volume))
     with monkeypatch.context() as patched, pytest.raises(UnreadableImage, match="Input/output error"):
         patched.setattr(qemu_img, "run", unreadable)
-        await volumes.free(str(volume), "100-0")
+        await volumes.snapshots(str(volume))
     assert kind.path(volume).exists()
     kind.path(volume).write_bytes(b"")  # as after a crash during its creation
     await volumes.free(str(volume), "100-0")
@@ -487,7 +486,7 @@ async def test_a_guest_with_a_tpm_fails_over_at_the_first_attempt(lost: LostNode
     assert lost.replication.replicas.read("100-0") is None
 
 
-@pytest.mark.parametrize(("limit", "lost_count"), [(2, 0), (1, 1)])
+@pytest.mark.parametrize(("limit", "lost_count"), [(3, 0), (2, 1)])
 async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
     lost: LostNode, monkeypatch: pytest.MonkeyPatch, limit: int, lost_count: int
 ) -> None:
@@ -504,7 +503,7 @@ async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
     await lost.take_over()
     await lost.settle()
     assert sum(points[0].id in line for line in lost.replication.log.warnings) == lost_count
-    names = [point.snapshot for point in points[lost_count:-1]]
+    names = [point.snapshot for point in points[lost_count:]]
     assert tree.snapshots(node.manager.registry.config(100)).keys() == {*names}
     for byte, name in enumerate(names, lost_count):
         await node.snapshots.roll_back(100, name, who="root@pam", log=lost.replication.log)

@@ -101,7 +101,7 @@ async def test_thirty_days_leave_the_points_of_the_rules_across_migrations_and_f
             await fail_over(cluster)
             if not cluster.runs_on(100):
                 await power(cluster, "start")
-    assert await cloned(cluster, ids[days[13].timestamp()]) == 13
+    assert await cloned(cluster, ids[days[20].timestamp()]) == 20  # it was in the failed node's disks
 
 
 async def test_middle_points_give_way_before_a_run_fails(three_nodes):

@@ -296,14 +296,13 @@ async def test_the_clean_up_of_an_arrived_replica_leaves_the_snapshots_that_a_sw
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     await three_nodes.run_replication(100)
     await three_nodes["n1"].kill()
-    replica, _ = await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2"))
+    replica, earlier = await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2"))
     with monkeypatch.context() as patch:
         patch.setattr(Promoter, "release_replica", crash)
         with pytest.raises(KvorumError, match="interrupted"):
             await recover(three_nodes, replica, **OFF)
     await three_nodes["n2"].service(CopyKeeper).settle(100)
-    earlier = three_nodes.config(100).text("parent")
-    await three_nodes.run("POST", f"/nodes/n2/qemu/100/snapshot/{earlier}/rollback")
+    await three_nodes.run("POST", f"/nodes/n2/qemu/100/snapshot/replica-{earlier['copy']}/rollback")
     assert three_nodes.read(100) == 7
 
 

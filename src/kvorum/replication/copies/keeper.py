@@ -40,6 +40,8 @@ from kvorum.store.node_versions import node_versions, old_manager_message
 RETRY_S = 1.0
 UPGRADE_S = 5.0
 """How often the node looks whether all nodes have been upgraded, so that it can list its copies."""
+MIGRATION_S = 60.0
+"""The same, for the migration of its indexes."""
 
 
 class CopyKeeper:
@@ -66,7 +68,9 @@ class CopyKeeper:
 
     async def _wake_finisher(self) -> float | None:
         self.finisher.needs_recovery.set()
-        return UPGRADE_S if old_manager_message(self._store) else None
+        if old_manager_message(self._store):
+            return UPGRADE_S
+        return None if node_versions(self._store).all_have(STATE_INDEX) else MIGRATION_S
 
     async def _keep_all(self, log: Log | None) -> None:
         store = self._store
