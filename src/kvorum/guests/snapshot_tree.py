@@ -294,10 +294,11 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
 # The configuration after each step
 
 
-def begun(config: C, name: str, taken_at: int, description: str) -> C:
+def begun(config: C, name: str, taken_at: int, description: str, extra: Mapping[str, str] | None = None) -> C:
     """Returns the configuration for starting a new snapshot.
 
-    The guest is locked, and the snapshot gets a section with ``snapstate: prepare``.
+    The guest is locked, and the snapshot gets a section with ``snapstate: prepare``. ``extra`` adds settings
+    to that section, such as ``expiry(...)``.
     """
     settings = {
         key: value
@@ -306,7 +307,7 @@ def begun(config: C, name: str, taken_at: int, description: str) -> C:
     }
     if parent := config.text("parent"):
         settings["parent"] = parent
-    settings |= {"snapstate": Step.TAKE.state, "snaptime": str(taken_at)}
+    settings |= {**(extra or {}), "snapstate": Step.TAKE.state, "snaptime": str(taken_at)}
     after = with_raw_lines(_with_section(config, name, settings, description), raw_lines(config), name)
     return after.edit({"lock": Step.TAKE.lock})
 

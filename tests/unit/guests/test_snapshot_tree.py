@@ -255,3 +255,11 @@ def test_notes_of_very_many_lines_stay_whole_in_few_lines() -> None:
     after = config(tree.described(config().edit({"description": notes}), "one", notes).document.render())
     assert after.document.description == tree.snapshot(after, "one").description == notes
     assert len(after.document.lines) <= 3001
+
+
+def test_a_snapshot_keeps_its_expiry_and_passes_it_on_to_no_other() -> None:
+    begun = tree.begun(config(), "auto", 3000, "", tree.expiry("auto", job="hourly"))
+    after = tree.rolled_back(tree.taken(begun, "auto", {}), "auto", "new")
+    after = tree.taken(tree.begun(after, "mine", 4000, ""), "mine", {})
+    assert tree.snapshot(after, "auto").job == "hourly"
+    assert tree.EXPIRY not in {**after.settings, **section(after, "mine")}

@@ -88,10 +88,13 @@ class Snapshots:
         *,
         description: str = "",
         with_memory: bool = False,
+        extra: Mapping[str, str] | None = None,
         who: str,
         log: TaskLog,
     ) -> None:
         """Take a snapshot of all disks at one instant. ``with_memory`` adds a running guest's memory.
+
+        ``extra`` adds settings to the snapshot's section, such as ``snapshot_tree.expiry(...)``.
 
         A running guest continues to run. If taking the snapshot fails, removes the partial snapshot and
         raises ``KvorumError``.
@@ -104,7 +107,7 @@ class Snapshots:
             await self._closed(vmid).check_name(tree.disks(config), name)
             # Replicas tell a snapshot from an earlier one of the same name by its time.
             taken_at = max(int(time.time()), self._deleted_at.pop((vmid, name), 0) + 1)
-            locked = tree.begun(config, name, taken_at, description)
+            locked = tree.begun(config, name, taken_at, description, extra)
             guest = self._manager.vm(vmid)
             for key, disk in tree.bind_mounts(config).items():
                 log.line(f"{key} is not part of the snapshot: '{disk.file}' is a bind mount")
