@@ -182,7 +182,7 @@ class Registry:
                 else ErrorCode.GUEST_MISSING.cause(vmid=vmid)
             )
             if owner in {*self.store.membership.nodes} - {*self.store.membership.online}:
-                where += f", which is offline; '{type.timeline(vmid)}' can start it from a copy"
+                where += f", which is offline; '{type.timeline(vmid)}' can start it from a replica"
             raise GuestError(f"Configuration file '{path}' does not exist: {where}").with_cause(cause)
         return file
 

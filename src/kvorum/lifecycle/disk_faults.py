@@ -154,7 +154,7 @@ async def check_before_replication(
     which a failover then starts. Raises ``StorageError`` if a storage can't tell.
     """
     if damage := await _damage(storages, local_volumes(storages, disks)):
-        raise DiskDamaged(f"{config.label}: {damage}, so no restore point was made")
+        raise DiskDamaged(f"{config.label}: {damage}, so no replica was made")
 
 
 async def check_before_backup(storages: Storages, config: GuestConfig, disks: Mapping[str, Disk]) -> None:

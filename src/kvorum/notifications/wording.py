@@ -68,7 +68,7 @@ The node tries the job again. You get no further message until the job has succe
     "replica-outdated": (
         "Replica outdated: {{#each jobs}}{{job}}{{#unless @last}}, {{/unless}}{{/each}}",
         """\
-These replication jobs report no error, but have made no recent restore point:
+These replication jobs report no error, but have made no recent replica:
 
 {{#each jobs}}
 {{guest}} to node {{target}}: {{state}}
@@ -93,7 +93,7 @@ The replica catches up by itself once the cause is mended.
     "replica-boot-test": (
         "The replica of VM {{vmid}} does not boot",
         """\
-Node {{node}} has started the newest restore point of replication job {{job}} as a test, and it did not boot:
+Node {{node}} has started the newest replica of replication job {{job}} as a test, and it did not boot:
 
 {{error}}
 

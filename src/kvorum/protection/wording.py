@@ -23,7 +23,7 @@ SENTENCES = {
     "backup-on-node": "on the same node as the disks",
     "backup-leaves-out": "leaves out {names}",
     "backup-lacks": "the newest lacks {names}",
-    "backup-in-cluster": "also keep a copy outside the cluster, such as on a USB disk or with restic",
+    "backup-in-cluster": "also keep a backup outside the cluster, such as on a USB disk or with restic",
     "backup-test-failed": "from {time}[ on {storage}], but its restore test failed",
     "backup-needless": "not needed",
     "test-passed": "the restore test passed at {time}",

@@ -97,7 +97,7 @@ class Saver(ClusterSettings):
                     places.second_place(self._store, self._storages, options.second), options.rules, log
                 )
         except KvorumError as error:
-            log.warn(f"the cluster's settings have no second copy: {error}")
+            log.warn(f"the cluster's settings are missing in their second place: {error}")
 
     async def _save_at(self, place: places.Place, rules: Mapping[str, int], log: Log) -> None:
         if place.node == self._store.node:

@@ -57,7 +57,7 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
 
     await cluster.call("PUT", f"{vm}/config", {"scsi1": LOCAL})
     assert state(cluster).unusable is Unusable.LACKS_DISK
-    assert "no copy of scsi1" in (await status(cluster))["error"]
+    assert "no replica of scsi1" in (await status(cluster))["error"]
     await until(lambda: state(cluster).usable)
 
     await cluster.write(100, 2)

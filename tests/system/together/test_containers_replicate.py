@@ -129,7 +129,7 @@ async def test_a_migrating_container_waits_for_no_snapshot_of_a_large_image(clus
     is_running, execute, snapshot = list[str](), Monitor.execute, operations._snapshot
     await create(cluster, start=1)
     await cluster.replicate(200, "n2")
-    cluster.patch.setattr("kvorum.replication.transfer.storages.QUICK_TABLE_BYTES", 0)
+    cluster.patch.setattr("kvorum.storage.snapshot_cost.QUICK_TABLE_BYTES", 0)
     cluster.patch.setattr(Monitor, "execute", noted)
     cluster.patch.setattr(operations, "_snapshot", by_program)
     for source, target in (("n1", "n2"), ("n2", "n1")):
@@ -163,7 +163,7 @@ async def test_a_container_whose_volume_is_gone_continues_from_its_replica(clust
     await until_usable(cluster, "n2")
     await cluster.manage(200, "stopped")
     cluster.image("n1", config(cluster).disks["rootfs"].volume).unlink()
-    with pytest.raises(KvorumError, match=r"CT 200: rootfs: .* no restore point was made"):
+    with pytest.raises(KvorumError, match=r"CT 200: rootfs: .* no replica was made"):
         await cluster.run("POST", "/kvorum/nodes/n1/replication/200-0/verify")
     await cluster.call("PUT", "/cluster/ha/resources/ct:200", {"state": "started", "max_restart": 0})
     await until(lambda: cluster.runs_on(200) or cluster.ha_state(200) == "error")

@@ -55,7 +55,7 @@ async def test_only_enabled_jobs_that_keep_no_fresh_replica_are_listed() -> None
     assert failed.message == "The replication of VM 100 to node n2 failed: no space left."
     assert (failed.object.id, failed.values["job"]) == ("100", "100-0")
     assert overdue.message.endswith("on node n2: job 103-0 has missed its scheduled runs.")
-    assert empty.message == "VM 104 has no recent replica on node n2: node n2 has no restore point yet."
+    assert empty.message == "VM 104 has no recent replica on node n2: node n2 has no replica yet."
     assert await find_problems(store, FreshnessReader(store), lambda id: True) == [failed, overdue]
 
 

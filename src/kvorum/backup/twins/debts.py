@@ -187,7 +187,7 @@ class Twins:
         return [
             Problem(
                 code="backup-copy-failed", severity=Severity.WARNING, object=Object.cluster(),
-                message=f"Backups of node {node} lack their second copy: {each.error}.",
+                message=f"Backups of node {node} are missing in their second place: {each.error}.",
                 remedy="Mend the cause, or change the job. The node then catches up by itself.",
                 values={"node": node, "reason": each.error, "awaits": each.awaits},
             )

@@ -121,7 +121,7 @@ async def _locate(ctx: Context, text: str) -> tuple[str, sources.Name, str]:
         entry = await timeline.find(ctx, vmid, match[2])
         if entry.copy and "files" not in entry.actions:
             raise KvorumError(
-                f"the replica '{entry.id}' is in sync and keeps changing; choose a restore point"
+                f"the replica '{entry.id}' is in sync and keeps changing; choose an earlier replica"
             )
     else:
         entries = (await timeline.read(ctx, vmid)).entries

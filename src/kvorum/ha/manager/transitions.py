@@ -454,7 +454,7 @@ def _why_no_target(board: Board, resource: Resource) -> tuple[Cause, str]:
 
 
 def _other_copies(sid: str) -> str:
-    return f"'{type_of(sid).timeline(vmid_of(sid))}' lists other copies, and can go back to one."
+    return f"'{type_of(sid).timeline(vmid_of(sid))}' lists other replicas, and can go back to one."
 
 
 def _freeze(round: Round, sid: str, status: Status) -> None:

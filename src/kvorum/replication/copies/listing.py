@@ -70,7 +70,7 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif origin in ("former-job", "set-aside"):
         row |= {"remark": "neglected", "note": "no job updates or deletes it"}
     elif copy.session:
-        row |= {"remark": "in-sync", "note": "in sync; only a clone uses its last restore point"}
+        row |= {"remark": "in-sync", "note": "in sync; a clone gets the data of the last run"}
         row["time"] = int(survey.now)
     elif copy.is_ahead:
         row |= {"remark": "ahead", "note": "was in sync; it is unknown how long after this time"}

@@ -287,7 +287,7 @@ def _warn_about_loss(ctx: Context, vmid: int) -> None:
     if others and not any(job.is_sync for job in others):
         text = (
             f"VM {vmid} has no synchronous job any more, so a failover loses the writes since the last "
-            "restore point. HA now accepts that loss, unless max_replica_age limits it."
+            "run. HA now accepts that loss, unless max_replica_age limits it."
         )
         ctx.warnings.append(CodedWarning(text, ErrorCode.SYNC_ENDED.cause(vmid=vmid)))
 

@@ -272,7 +272,7 @@ def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tupl
     if needs is None:
         return Unusable.NO_DISKS, f"{label} does not exist or has no disk to replicate"
     if node == guest.node:
-        advice = f"if it lacks its disks there, '{guest.type.timeline(vmid)}' can start it from this copy"
+        advice = f"if it lacks its disks there, '{guest.type.timeline(vmid)}' can start it from this replica"
         return Unusable.NO_POINT, f"{label} itself is on the job's target, node {node} ({advice})"
     if node not in guest.online:
         return Unusable.TARGET_OFF, f"node {node} is offline"
@@ -283,16 +283,16 @@ def _unusable(guest: Guest, job: str, node: str, copy: Announced | None) -> tupl
         if former := min((name for name in holders if name != guest.node), default=""):
             return (
                 Unusable.OTHER_TARGET,
-                f"node {node} has no restore point yet; the last ones went to {former}",
+                f"node {node} has no replica yet; the last ones went to {former}",
             )
-        return Unusable.NO_POINT, f"node {node} has no restore point yet"
+        return Unusable.NO_POINT, f"node {node} has no replica yet"
     if contents.complete(needs, vmid, [copy]):
         return None
     if not same_guest(copy, needs):
         return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier {label}"
     if missing := sorted(needs.disks.keys() - copy.disks.keys()):
-        return Unusable.LACKS_DISK, f"node {node} has no copy of {', '.join(missing)} yet"
-    return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last restore point on node {node}"
+        return Unusable.LACKS_DISK, f"node {node} has no replica of {', '.join(missing)} yet"
+    return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last run to node {node}"
 
 
 def _neglect(job: Job, state: Freshness, now: float) -> tuple[Neglect | None, str]:

@@ -102,7 +102,7 @@ def _differed(job: Job, label: str, disks: str) -> Problem:
         object=Object.guest(job.vmid),
         message=f"A verification found that {label} and its replica on node {job.target} "
         f"differed in {disks}.",
-        remedy="Check both nodes' storages. The job keeps the replica's state as a copy, and then mends it.",
+        remedy="Check both nodes' storages. The job keeps that replica, and then makes a correct one.",
         values={"vmid": job.vmid, "job": job.id, "target": job.target, "disks": disks},
     )
 

@@ -106,7 +106,7 @@ class Room:
     def _error(self, reason: str) -> NoSpace:
         return DoesNotFit(
             f"the replica does not fit: {reason}; free some space there, or enlarge the storage; "
-            f"'{self._type.disk_command} leftovers' there lists the kept copies"
+            f"'{self._type.disk_command} leftovers' there lists the kept replicas"
         )
 
 

@@ -504,8 +504,8 @@ async def _warn_of_copies(ctx: Context, storage: str) -> None:
     answers = await asyncio.gather(*map(ask, ctx.store.membership.online))
     if names := sorted(name for answer in answers for name in answer):
         ctx.warnings.append(
-            f"storage '{storage}' has volumes of these replicas or last states: {', '.join(names)}; their "
-            "restore points there are lost, unless you add the storage again before their jobs run"
+            f"storage '{storage}' has volumes of these replicas: {', '.join(names)}; their "
+            "data there is lost, unless you add the storage again before their jobs run"
         )
 
 

@@ -27,7 +27,7 @@ def group_problems(node: str, storage: str, group: str, report: Report) -> Itera
                 f"The metadata area of volume group {group} on {node} is {percent} % full; a full one takes "
                 "no more disks or snapshots."
             ),
-            remedy=f"Delete snapshots, keep fewer restore points, or run on {node}: {command}",
+            remedy=f"Delete snapshots, keep fewer earlier replicas, or run on {node}: {command}",
             values={"node": node, "group": group, "percent": percent, "command": command},
         )
 
