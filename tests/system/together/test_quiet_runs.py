@@ -175,11 +175,12 @@ async def test_a_reader_never_gets_the_holes_of_a_volume_that_was_entered_by_han
     assert [blocks is None for blocks in found] == [True, False]
 
 
-async def test_a_qemu_that_would_crash_serves_no_disk_with_an_iothread(world):
-    await (disk := Disk(world.cluster)).create()
-    world.cluster.patch.setattr(type(disk.guest), "version", "7.2.0")
+@pytest.mark.parametrize("key", ["scsi0", "virtio0"])
+async def test_a_qemu_that_would_crash_serves_no_disk_with_an_iothread(world, key):
+    await world.cluster.create(100, **{key: "local:0.01,format=qcow2,iothread=1"}, start=1)
+    world.cluster.patch.setattr(type(Disk(world.cluster).guest), "version", "7.2.0")
     with pytest.raises(TaskFailed, match="iothread=1; switch that option off"):
-        await world.cluster.run_replication(100)
+        await world.cluster.replicate(100, "n2")
 
 
 async def test_a_stopped_vms_scheduled_run_mends_a_replica_that_has_lost_its_point(world):

@@ -95,11 +95,9 @@ async def begin(
 
     If this raises ``GuestError``, the caller must call ``end``.
     """
-    if _is_older_than(guest, 9) and any(
-        key.startswith("scsi") and thread_of(guest.config, key) for key in keys
-    ):
+    if _is_older_than(guest, 9) and any(thread_of(guest.config, key) for key in keys):
         advice = "switch that option off, and restart the VM"
-        raise GuestError(f"QEMU {guest.version} crashes when it serves a SCSI disk with iothread=1; {advice}")
+        raise GuestError(f"QEMU {guest.version} crashes when it serves a disk with iothread=1; {advice}")
     monitor = guest.monitor
     stacked = _keys_of(await guest.used_nodes(), layer.other.filter) & {*keys}
     disks = dict(await block_nodes.inserted(monitor, [key for key in keys if key not in stacked]))
@@ -196,8 +194,7 @@ async def export(guest: DiskHost, layer: Layer, names: Mapping[str, str], bitmap
         arguments["writable"] = key != "tpmstate0"
         # With each node that comes or goes, QEMU 10 tries to move the disk to its main thread. It then drains
         # a movable view while it holds the graph's lock, and a reader's request hangs the guest forever.
-        # Before QEMU 9, a VirtIO disk must be able to move.
-        arguments["fixed-iothread"] = not _is_older_than(guest, 9)
+        arguments["fixed-iothread"] = True
         if key in bitmaps:
             arguments["bitmaps"] = [{"node": block_nodes.disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))
