@@ -216,7 +216,7 @@ def test_replicas_are_described_truly_while_either_node_is_offline(page: Page, s
     page.reload()
     visit(page, "110")
     protection = page.get_by_role("region", name="Protection")
-    expect(protection).to_contain_text("no complete copy on pve")
+    expect(protection).to_contain_text("no complete replica on pve")
     server.world.replication[-1]["last_sync"] = 1_773_435_604
     server.world.online.discard("pve2")
     expect(protection.locator("li")).to_contain_text(["on pve, ", "pve2 is offline now"])

@@ -64,7 +64,7 @@ def test_a_job_gets_a_second_place(page: Page, server: Any) -> None:
     server.world.backup_jobs["nightly"] = {"all": True, "storage": "local", "schedule": "21:00"}
     dialog = open_tab(page, server)
     page.get_by_role("button", name="Edit the job for all VMs").click()
-    dialog.get_by_label("Second copy").select_option(label="another node")
+    dialog.get_by_label("Second place").select_option(label="another node")
     dialog.get_by_role("button", name="Save").click()
     expect(page.get_by_role("region", name="Backup jobs")).to_contain_text("+ another node")
     assert server.world.backup_jobs["nightly"]["second-node"] == "auto"
@@ -75,7 +75,7 @@ def test_a_new_job_on_a_local_storage_proposes_another_node(page: Page, server: 
     dialog = open_tab(page, server)
     page.reload()
     page.get_by_role("region", name="Backup jobs").get_by_role("button", name="Add", exact=True).click()
-    second = dialog.get_by_label("Second copy")
+    second = dialog.get_by_label("Second place")
     for storage, place in (("local", "auto/"), ("nas", "/"), ("local", "auto/")):
         dialog.locator("#storage").select_option(storage)
         expect(second).to_have_value(place)

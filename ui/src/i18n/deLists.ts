@@ -100,7 +100,7 @@ export const deLists: Shape<typeof enLists> = {
       `„${word}“ ist kein Tag. Verwenden Sie Buchstaben ohne Umlaute, Ziffern und _ . + -, und Leerzeichen zwischen Tags.`,
   },
   allReplication: {
-    none: "Keine VM wird repliziert. Ein Replikat ist eine Kopie der Festplatten einer VM auf einem anderen Knoten.",
+    none: "Keine VM wird repliziert. Ein Replikat enthält die Festplatten einer VM auf einem anderen Knoten.",
     silent: (node) => `unbekannt, weil ${node} nicht antwortet`,
     choose: "Welche VM möchten Sie replizieren?",
     open: "Replikation öffnen",

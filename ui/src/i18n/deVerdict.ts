@@ -29,7 +29,7 @@ export const deVerdict: VerdictText = {
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,
-    "backup-in-cluster": () => "keine Kopie außerhalb des Clusters, etwa auf einer USB-Platte",
+    "backup-in-cluster": () => "keine Sicherung außerhalb des Clusters, etwa auf einer USB-Platte",
     "backup-test-failed": ({ age, storage }) =>
       `vor ${age}${storage && `, auf ${storage}`}: Restore-Test fehlgeschlagen`,
     "backup-needless": () => "nicht nötig",
@@ -43,7 +43,7 @@ export const deVerdict: VerdictText = {
     "replica-alone": ({ node, since }) => `auf ${node}, nicht synchron${since && ` seit ${since}`}`,
     "replica-none": () => "fehlt",
     "replica-needless": () => "nicht nötig",
-    "replica-missing": ({ node }) => `keine vollständige Kopie auf ${node}`,
+    "replica-missing": ({ node }) => `kein vollständiges Replikat auf ${node}`,
     "replica-offline": ({ node }) => `auf ${node}, der offline ist`,
     "replica-unusable": ({ node, cause }) => `auf ${node}, nicht nutzbar${cause && `: ${cause}`}`,
     "replica-failing": ({ node, age }) =>

@@ -103,7 +103,7 @@ export const enLists = {
       `“${word}” is not a tag. Use letters, digits and _ . + -, and spaces between tags.`,
   },
   allReplication: {
-    none: "No VM is replicated. A replica is a copy of a VM's disks on another node.",
+    none: "No VM is replicated. A replica holds a VM's disks on another node.",
     silent: (node: string) => `unknown, because ${node} does not answer`,
     choose: "Which VM do you want to replicate?",
     open: "Open its replication",

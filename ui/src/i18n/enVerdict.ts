@@ -32,7 +32,7 @@ const findings: Record<Finding["code"], (values: Values) => string> = {
   "backup-on-node": () => "on the same node as the disks",
   "backup-leaves-out": ({ names }) => `leaves out ${names}`,
   "backup-lacks": ({ names }) => `the newest lacks ${names}`,
-  "backup-in-cluster": () => "no copy outside the cluster, such as on a USB disk",
+  "backup-in-cluster": () => "no backup outside the cluster, such as on a USB disk",
   "backup-test-failed": ({ age, storage }) =>
     `${age} ago${storage && `, on ${storage}`}: restore test failed`,
   "backup-needless": () => "not needed",
@@ -47,7 +47,7 @@ const findings: Record<Finding["code"], (values: Values) => string> = {
     `on ${node}, alone${since && ` since ${since}`}${reason && `, because ${reason}`}`,
   "replica-none": () => "none",
   "replica-needless": () => "not needed",
-  "replica-missing": ({ node }) => `no complete copy on ${node}`,
+  "replica-missing": ({ node }) => `no complete replica on ${node}`,
   "replica-offline": ({ node }) => `on ${node}, which is offline`,
   "replica-unusable": ({ node, cause }) => `on ${node}, not usable${cause && `: ${cause}`}`,
   "replica-failing": ({ node, age }) => `the job to ${node} fails${age && `; the replica is ${age} old`}`,

@@ -17,7 +17,7 @@ export const enForGuests: Rewording<Dictionary> = {
     retention: "Backups to keep of each guest",
   },
   allReplication: {
-    none: "No guest is replicated. A replica is a copy of a guest's disks on another node.",
+    none: "No guest is replicated. A replica holds a guest's disks on another node.",
     choose: "Which guest do you want to replicate?",
   },
   ha: {
@@ -47,7 +47,7 @@ export const deForGuests: Rewording<Dictionary> = {
     retention: "Aufzubewahrende Sicherungen je Gast",
   },
   allReplication: {
-    none: "Kein Gast wird repliziert. Ein Replikat ist eine Kopie der Festplatten eines Gasts auf einem anderen Knoten.",
+    none: "Kein Gast wird repliziert. Ein Replikat enthält die Festplatten eines Gasts auf einem anderen Knoten.",
     choose: "Welchen Gast möchten Sie replizieren?",
   },
   ha: {

@@ -1,12 +1,23 @@
 import { expect, test } from "vitest";
 import type { Entry } from "../api/timeline";
 import { en } from "../i18n/en";
-import { branches, placesText } from "./model";
+import { branches, isKept, placesText } from "./model";
 
 test("twins on one storage share its name, and a shared storage names no node", () => {
   const local = ["n2", "n1"].map((node) => ({ node, storage: "local" }));
   const places = [...local, { node: "n1", storage: "nas", shared: 1 as const }];
   expect(placesText(places, en, "en")).toBe("local on n1 and n2, nas");
+});
+
+test.each([
+  ["restore-point", "job", false],
+  ["restore-point", "former-job", false],
+  ["restore-point", "set-aside", true],
+  ["last-state", "failover", true],
+  ["disks", "left", true],
+  ["disks", "primary", false],
+])("whether a %s from %s is a kept replica: %s", (kind, origin, expected) => {
+  expect(isKept({ kind, copy: { origin } } as Entry)).toBe(expected);
 });
 
 test("only a snapshot that skips the next older one is a branch", () => {

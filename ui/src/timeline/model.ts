@@ -35,6 +35,10 @@ export function lacking(
   return may(...any[action]) ? undefined : any[action][0];
 }
 
+/** Returns whether an entry is a replica that stays because it may have data that its guest lacks. */
+export const isKept = ({ kind, copy }: Entry): boolean =>
+  kind === "last-state" || copy?.origin === "set-aside" || copy?.origin === "left";
+
 /** Returns the ids of the snapshots that descend from another one than the next older. */
 export function branches(entries: readonly Entry[]): Set<string> {
   const snapshots = entries.filter(({ kind }) => kind === "snapshot");
