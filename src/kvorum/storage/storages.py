@@ -122,6 +122,16 @@ class Storages:
             raise StorageError(
                 f"storage '{entry.id}' is not available on node '{node}', only on: {allowed}"
             ).because(ErrorCode.STORAGE_NOT_ON_NODE, storage=entry.id, node=node)
+        return self._kind(entry)
+
+    def of_any_node(self, storage: str) -> StorageKind:
+        """Like ``get``, also for a storage that this node lacks. Ask the result only what needs no I/O."""
+        entry = self.config().get(storage)
+        if entry.error:
+            raise StorageConfigError(entry.error)
+        return self._kind(entry)
+
+    def _kind(self, entry: StorageEntry) -> StorageKind:
         kind = KINDS.get(entry.type)
         if kind is None:
             raise StorageError(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 
 import pytest
+from guest_copies import power
 from replica_bytes import MIB
 from system.together.test_tracked_changes import Disk
 from three_nodes import ThreeNodes
@@ -49,3 +50,43 @@ async def test_holes_that_only_a_thin_pool_knows_are_not_read(three_nodes: Three
     await disk.operate("POST", "migrate", target="n2", **options)
     assert cluster.read(100) == 7
     assert_zeroes(disk, "1M 1M")
+
+
+@pytest.mark.parametrize(("online", "storage"), [(0, "thin"), (1, "thin"), (0, "local"), (1, "local")])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_a_disk_migrates_to_a_storage_that_only_the_target_has(
+    three_nodes, online, storage, has_snapshot
+):
+    cluster, folder = three_nodes, three_nodes.root / "only-n2"
+    await cluster.add_lvm()
+    await cluster.call(
+        "POST", "/storage", {"type": "dir", "storage": "own", "path": str(folder), "nodes": "n2"}
+    )
+    await cluster.create(100, scsi0=f"{storage}:0.125" + ",format=qcow2" * (storage == "local"), start=1)
+    await cluster.write(100, 7)
+    if has_snapshot:
+        await cluster.run("POST", f"{cluster.vm(100)}/snapshot", {"snapname": "one"})
+    if not online:
+        await power(cluster, "stop")
+    options = {"online": online, "with-local-disks": 1, "targetstorage": "own"}
+    await Disk(cluster).operate("POST", "migrate", target="n2", **options)
+    image = folder / "images" / cluster.config(100).disks["scsi0"].volume.name
+    subprocess.run(
+        ["qemu-io", "-rU", "-f", image.suffix[1:], "-c", "read -q -P 7 64k 64k", image], check=True
+    )
+
+
+@pytest.mark.parametrize("storage", ["thin", "local"])
+async def test_a_running_disk_never_gets_the_holes_of_a_volume_that_was_entered_by_hand(three_nodes, storage):
+    cluster, disk = three_nodes, Disk(three_nodes)
+    await cluster.add_lvm()
+    await cluster.create(100, scsi0="thin:0.125", start=1)
+    await cluster.write(100, 7)
+    empty = {"vmid": 100, "filename": "vm-100-disk-1", "size": "128M"}
+    await cluster.call("POST", "/nodes/n1/storage/thin/content", empty)
+    path = "nodes/n1/qemu-server/100.conf"
+    await cluster.store.write(path, cluster.store.read(path).text.replace("disk-0", "disk-1"))
+    await disk.operate(
+        "POST", "migrate", target="n2", online=1, targetstorage=storage, **{"with-local-disks": 1}
+    )
+    assert cluster.read(100) == 7

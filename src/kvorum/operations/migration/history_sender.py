@@ -80,7 +80,7 @@ class HistorySender:
                 sizes[name] = guest_visible_bytes(disk.key, await state.size())
         if history.drive_key(config, disk.volid) == "tpmstate0":  # swtpm truncates its file
             sizes = dict.fromkeys(sizes, max(TPM_BYTES, *sizes.values()))
-        any_rollback = self._storages.get(disk.storage).capabilities.any_rollback
+        any_rollback = self._storages.of_any_node(disk.storage).capabilities.any_rollback
         try:
             self._steps[disk.key] = history.steps(origins, sizes, any_rollback=any_rollback)
         except GuestError as error:
@@ -129,10 +129,12 @@ class HistorySender:
                 live = Export(socket, disk.key)
                 if disk.key in request.copies:
                     await self._copy_changes(disk, answer, folder, live)
-                elif disk.history and is_mirrored(request, disk):
-                    await self._copy(disk, self._steps[disk.key][-1], answer, folder, live)
-                else:
-                    await self._copy(disk, Step(PRESENT, disk.size, EMPTY, False), answer, folder, live)
+                    continue
+                has_steps = disk.history and is_mirrored(request, disk)
+                step = self._steps[disk.key][-1] if has_steps else Step(PRESENT, disk.size, EMPTY, False)
+                # After an edit by hand, QEMU may have another volume, which has other holes.
+                is_volume = guest.drives.get(disk.key) == disk.volid
+                await self._copy(disk, step, answer, folder, live, is_volume=is_volume)
 
     def with_hidden_holes(self, request: Request, keys: Collection[str]) -> list[str]:
         """Returns those disks of ``keys`` that are mostly holes of a thin pool, which QEMU would read."""
@@ -142,7 +144,7 @@ class HistorySender:
             if disk.key in keys
             and disk.size - 2 * (disk.thin_size or 0) >= FROM_BYTES
             and self._storages.of(VolumeId.parse(disk.volid)).capabilities.zeroes_take_space
-            and self._storages.get(disk.storage).is_sparse
+            and self._storages.of_any_node(disk.storage).is_sparse
         ]
 
     async def send_data(self, request: Request, answer: Answer, keys: Collection[str]) -> None:
@@ -165,9 +167,10 @@ class HistorySender:
             secret.remove(folder)
 
     async def _copy(
-        self, disk: DiskRequest, step: Step, answer: Answer, folder: Path, live: Export | None
-    ) -> None:
-        """Carry out a step. ``live`` is the running guest's export of the state."""
+        self, disk: DiskRequest, step: Step, answer: Answer, folder: Path, live: Export | None,
+        *, is_volume: bool = True,
+    ) -> None:  # fmt: skip
+        """Carry out a step. ``live`` is the running guest's export, and ``is_volume`` if it is ``disk``'s."""
         volume, socket = VolumeId.parse(disk.volid), folder / "nbd"
         what = f"'{volume}'" if step.state == PRESENT else f"snapshot '{step.state}' of '{volume}'"
         self._log.line(detail(f"copying {what}"))
@@ -186,7 +189,7 @@ class HistorySender:
             await stack.enter_async_context(storage_daemon.serving(listening, nodes, objects=objects))
             new, old = live or Export(socket, "new"), Export(socket, "old") if "old" in states else None
             known = known_changes(states.get("old"), states.get("new"))
-            if (step.base, step.state) == (EMPTY, PRESENT):
+            if is_volume and (step.base, step.state) == (EMPTY, PRESENT):
                 known = await GuestDisks.of(self._storages.of(volume)).data_ranges(volume)
             work, progress = await stack.enter_async_context(
                 differences.copying(new, old, Export(socket, "target"), step.size, known, self._limiter)

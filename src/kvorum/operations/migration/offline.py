@@ -40,7 +40,7 @@ async def copy_disks(
             f"export={node_name(disk.key)},tls-creds=tls"
         )
         log.line(detail(f"copying {disk.key} '{volume}'"))
-        is_zero = ["--target-is-zero"] if storages.get(disk.storage).is_sparse else []
+        is_zero = ["--target-is-zero"] if storages.of_any_node(disk.storage).is_sparse else []
         volume_size = await kind.size(volume)
         async with storages.volumes.reading(volume, "a migration") as source:
             await convert(

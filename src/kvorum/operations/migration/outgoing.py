@@ -105,7 +105,7 @@ class Outgoing:
         for disk in (disk for disk in request.disks if disk.history):
             origins, target = (
                 history.states(config, disk.volid),
-                self._storages.get(disk.storage).capabilities,
+                self._storages.of_any_node(disk.storage).capabilities,
             )
             source = self._storages.of(VolumeId.parse(disk.volid)).capabilities
             name, drive, reason = next(iter(origins)), history.drive_key(config, disk.volid), ""
@@ -222,7 +222,7 @@ class Outgoing:
             storage, format = self._target_storage(volume), self._storages.of(volume).format(volume)
             is_copied = self._needs_copy(volume, disk)
             if drive := history.drive_key(config, disk.file) if is_copied else "":
-                target = self._storages.get(storage).capabilities
+                target = self._storages.of_any_node(storage).capabilities
                 format = history.format_with_snapshots(drive, format, target) or format
             disks.append(
                 DiskRequest(
@@ -312,7 +312,7 @@ class Outgoing:
         for disk in request.disks:
             if disk.key in copied_attached(request) and not disk.history:
                 target, discards = (
-                    self._storages.get(disk.storage),
+                    self._storages.of_any_node(disk.storage),
                     drives[disk.key].options.get("discard") == "on",
                 )
                 drops_zeroes = target.capabilities.files and (disk.format == "qcow2" or discards)
