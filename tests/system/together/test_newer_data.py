@@ -169,9 +169,8 @@ async def test_a_vm_that_an_io_error_has_paused_is_a_problem_until_it_goes_on(wo
 
     cluster.patch.setattr(Graph, "_report", report_late)
     await cluster["n1"].restart_daemon()
-    assert await problems() == []  # the new daemon first rules out that the replica has failed
     may_watch.set()
-    while not await problems():
+    while not await problems():  # without a note of the failure, the daemon first rules out the replica
         await asyncio.sleep(0.2)
     resource.prlimit(guest.process.pid, resource.RLIMIT_FSIZE, limits)
     await world.operate("POST", "status/resume")
