@@ -80,6 +80,8 @@ async def echo(ctx: Context, p: Echo) -> dict[str, object]:
 
 async def echo_elsewhere(ctx: Context, p: Echo) -> dict[str, object]:
     """Hands the request over to n2. With ``flag``, another method answers there."""
+    if p.names:
+        raise HandledBy(p.names[0], f"/nodes/{p.names[0]}/echo", {"text": "other & more"})
     if ctx.store.node != "n2":
         raise HandledBy("n2", f"/nodes/{p.node}/echo" if p.flag else "")
     return await echo(ctx, p) | {"method": "elsewhere"}

@@ -451,11 +451,16 @@ class ThreeNodes:
     ) -> Any:
         """Like ``call``. The answer's warnings are appended to ``warnings``."""
         node = self.node_for(verb, path, on)
-        try:
-            return await node.answer(identity, verb, path, parameters, DEADLINE_S, warnings)
-        except HandledBy as other:
-            node, path = self[other.node], other.path or path
-        return await node.answer(identity, verb, path, parameters, DEADLINE_S, warnings)
+        is_forwarded = False
+        while True:
+            try:
+                return await node.answer(identity, verb, path, parameters, DEADLINE_S, warnings)
+            except HandledBy as other:
+                if other.parameters is None or other.node != node.name:
+                    if is_forwarded:
+                        raise
+                    is_forwarded = True
+                node, path, parameters = self[other.node], other.path or path, other.parameters or parameters
 
     def node_for(self, verb: str, path: str, on: str = "") -> Node:
         """Returns the node that runs a request which arrives at ``on``, or at the first node that is up."""

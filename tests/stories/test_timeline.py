@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 from guest_copies import LOCAL, power
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
+from way_back import go_back, undo
 
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
@@ -31,8 +32,9 @@ async def act(nodes: ThreeNodes, action: str, kind: str, **options: str) -> str:
     """Carry out an action on the oldest entry of a kind, and return the plan's text."""
     timeline = await nodes.call("GET", PATH)
     *_, entry = (each for each in timeline["entries"] if each["kind"] == kind)
-    options |= {"vmid": "100", action: entry["id"]}
-    text, calls = plan(timeline, action, options, runs=bool(nodes.runs_on(100)))
+    if action == "go-back":
+        return (await go_back(nodes, entry["id"], **options))[0]
+    text, calls = plan(timeline, action, options | {"vmid": "100", action: entry["id"]})
     for call in calls:
         await nodes.run(*call)
     return text
@@ -56,8 +58,8 @@ async def test_a_running_guest_with_ha_and_a_replica_goes_back_to_each_kind(thre
     for kind, byte in (("restore-point", 3), ("snapshot", 2), ("backup", 1)):
         text = await act(nodes, "go-back", kind)
         await until(lambda: (nodes.runs_on(100), nodes.ha_state(100)) == ("n1", "started"))
-        assert nodes.read(100) == byte
-    assert "so are its snapshots (1)" in text
+        assert nodes.read(100) == byte and "so you can undo this" in text
+    assert "loses these snapshots: two, undo-" in await act(nodes, "go-back", "backup", keep="0")
 
 
 async def test_going_back_keeps_the_disk_that_its_question_names(three_nodes: ThreeNodes) -> None:
@@ -89,9 +91,9 @@ async def test_going_back_displaces_no_restore_point_and_names_the_way_back(thre
     task = await nodes.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", back)
     timeline = await nodes.call("GET", PATH)
     assert {*before} <= {entry["id"] for entry in timeline["entries"]} and nodes.read(100) == 1
-    (undo,) = (entry["id"] for entry in timeline["entries"] if entry["copy"].get("remark") == "undo")
-    assert f"go back to {undo}" in task.log
-    await nodes.run(*plan(timeline, "go-back", {"vmid": "100", "go-back": undo}, runs=True).calls[0])
+    (saved,) = (entry["id"] for entry in timeline["entries"] if entry["copy"].get("remark") == "undo")
+    assert f"go back to {saved}" in task.log
+    await undo(nodes, task)
     assert nodes.read(100) == 3
 
 
@@ -224,11 +226,7 @@ async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(thre
     await power(nodes, "stop")
     (file,) = nodes.root.glob("n1/**/dump/*.vma")
     file.write_bytes(file.read_bytes()[:-40])
-    (call,) = plan(
-        listed := await nodes.call("GET", PATH),
-        "go-back",
-        {"vmid": "100", "go-back": listed["entries"][0]["id"]},
-    ).calls
-    assert "is incomplete" in (await nodes.wait(await nodes.call(*call))).log
+    with pytest.raises(TaskFailed, match="is incomplete"):
+        await act(nodes, "go-back", "backup")
     assert "restored from n2/local" in await act(nodes, "go-back", "backup")
     assert nodes.read(100) == 1

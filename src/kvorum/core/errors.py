@@ -172,10 +172,13 @@ class DeadlineExceeded(KvorumError):
 class HandledBy(KvorumError):
     """Another node must handle this request, so the API forwards it. Raise it before changing anything."""
 
-    def __init__(self, node: str, path: str = "") -> None:
-        """``path`` replaces the request's path, without ``/api2/json``. The parameters stay the same."""
+    def __init__(self, node: str, path: str = "", parameters: Mapping[str, str] | None = None) -> None:
+        """``path`` replaces the request's path, without ``/api2/json``, and ``parameters`` its parameters.
+
+        With both, ``node`` may be this node, where that other method then handles the request.
+        """
         super().__init__(f"node '{node}' must handle this request")
-        self.node, self.path = node, path
+        self.node, self.path, self.parameters = node, path, parameters
 
 
 def unknown_node(node: str, nodes: Collection[str]) -> str:

@@ -53,9 +53,15 @@ EXPIRY = "snapexpiry"
 
 The value names its snapshot, because a rollback by Kvorum 0.5 passes unknown keys on to later snapshots.
 """
+UNDO_S = 24 * 3600
+"""How long the state from before going back is kept."""
+POINT_PREFIX = "replica-"
+"""The beginning of the name of a restore point's snapshot. The point's id follows."""
+_SCOPE = "snapscope"
+"""Has the value ``disks`` during a rollback that leaves the guest's settings as they are."""
 _SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
-    "vmstate", EXPIRY,
+    "vmstate", EXPIRY, _SCOPE,
 })  # fmt: skip
 """The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
 _NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
@@ -116,6 +122,12 @@ class Snapshot:
     def _expiry(self, field: str) -> str:
         start, _, value = self.settings.get(EXPIRY, "").partition("=")
         return value if start == f"{self.name},{field}" else ""
+
+    @property
+    def point(self) -> str:
+        """The id of the restore point that a failover or a migration has turned into this snapshot, or ""."""
+        is_point = is_restore_point(self) or (self.until and self.name.startswith(POINT_PREFIX))
+        return self.name.removeprefix(POINT_PREFIX) if is_point else ""
 
     @property
     def step(self) -> Step | None:
@@ -328,21 +340,26 @@ def without_incomplete(config: C, name: str) -> C:
     return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
 
 
-def marked(config: C, name: str, step: Step) -> C:
+def marked(config: C, name: str, step: Step, *, disks_only: bool = False) -> C:
     """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
 
-    ``step`` is the operation that is about to begin: a deletion or a rollback.
+    ``step`` is the operation that is about to begin: a deletion or a rollback. A rollback with ``disks_only``
+    keeps the guest's settings.
     """
     target = snapshot(config, name)
-    return _with_section(config, name, {**target.settings, "snapstate": step.state}, target.description).edit(
-        {"lock": step.lock}
-    )
+    settings = {**_settled(target), "snapstate": step.state} | ({_SCOPE: "disks"} if disks_only else {})
+    return _with_section(config, name, settings, target.description).edit({"lock": step.lock})
+
+
+def _settled(target: Snapshot) -> dict[str, str]:
+    """Returns a snapshot's settings without those of an operation on it."""
+    return {key: value for key, value in target.settings.items() if key not in ("snapstate", _SCOPE)}
 
 
 def unmarked(config: C, name: str) -> C:
     """Returns the configuration in which no operation on a snapshot has begun."""
     target = snapshot(config, name)
-    settings = {key: value for key, value in target.settings.items() if key != "snapstate"}
+    settings = _settled(target)
     return (
         config if settings == target.settings else _with_section(config, name, settings, target.description)
     )
@@ -368,6 +385,8 @@ def rolled_back(config: C, name: str, generation: str) -> C:
     system that it was rolled back. Raises ``GuestConfigError`` if the snapshot's section has errors.
     """
     target = snapshot(config, name)
+    if _SCOPE in target.settings:
+        return _with_disks_rolled_back(config, target, generation)
     if blocker := next(
         (fault for fault in read(config.schema, config.document, name).faults if fault.essential), None
     ):
@@ -382,9 +401,8 @@ def rolled_back(config: C, name: str, generation: str) -> C:
         settings.setdefault(INSTANCE_KEY, config.settings[INSTANCE_KEY])
     unused = dict(config.unused)
     removed_keys = frozenset(config.settings) - frozenset(settings) - frozenset(unused) - {"protection"}
-    section = {key: value for key, value in target.settings.items() if key != "snapstate"}
     after = (
-        _with_section(config, name, section, target.description)
+        _with_section(config, name, _settled(target), target.description)
         .with_pending(Pending())
         .edit(settings, removed_keys)
     )
@@ -395,11 +413,44 @@ def rolled_back(config: C, name: str, generation: str) -> C:
     return _with_unused(after, [*config.disks.values(), *pending_disks])
 
 
+def disks_to_roll_back(config: GuestConfig, target: Snapshot) -> dict[str, Disk]:
+    """Returns the disks that a rollback changes. One that keeps the settings leaves detached disks alone."""
+    attached = {disk.file for disk in disks(config).values()}
+    return {k: d for k, d in target.disks.items() if d.file in attached or _SCOPE not in target.settings}
+
+
+def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
+    """Returns the configuration in which only the sizes of the disks are those of the snapshot."""
+    sizes = {disk.file: disk.options["size"] for disk in target.disks.values() if "size" in disk.options}
+    changes = {"parent": target.name}
+    for key, disk in disks(config).items():
+        if sizes.get(disk.file) not in (None, disk.options.get("size")):
+            changes[key] = str(Disk(disk.file, {**disk.options, "size": sizes[disk.file]}))
+    if len(config.text("vmgenid")) > 1:
+        changes["vmgenid"] = generation
+    settled = _with_section(config, target.name, _settled(target), target.description)
+    return settled.edit(changes, frozenset({"lock"}))
+
+
+def with_snapshots_of(before: GuestConfig, after: C) -> C:
+    """Returns a restored guest's configuration with the snapshots of the disks that it had before."""
+    for each in snapshots(before).values():
+        after = with_snapshot(after, each)
+    return after
+
+
+def without_snapshots(config: C) -> C:
+    """Returns the configuration without the sections of its snapshots."""
+    for name in names_of(config):
+        config = _with_section(config, name, {}, "")
+    return config
+
+
 def deleted(config: C, name: str) -> C:
     """Returns the configuration after the snapshot ``name`` is deleted.
 
     The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
-    ``unused``.
+    ``unused``, unless the snapshot has only kept them to undo a restore.
     """
     target = snapshot(config, name)
     others = {other: config.document.values(other) for other in names_of(config) if other != name}
@@ -408,6 +459,8 @@ def deleted(config: C, name: str) -> C:
     parent = {"parent": target.parent} if target.parent and config.text("parent") == name else {}
     removed_keys = frozenset({"parent"} if config.text("parent") == name and not parent else ())
     after = after.edit(parent, removed_keys | _lock_keys(config, Step.DELETE))
+    if target.until:
+        return after
     distinct = {setting for settings in others.values() for setting in settings.items()}
     drives = ({key: value} for key, value in distinct if is_disk_key(key))
     referenced = {disk.file for each in drives for disk in _disks(config.vmid, each, foreign=False).values()}

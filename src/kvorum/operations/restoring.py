@@ -52,6 +52,8 @@ class RestoreOptions:
     """The node that has the backup. If empty, the restoring node has it."""
     shutdown: bool = False
     """Whether to shut down the guest that is overwritten."""
+    keeps_present: bool = False
+    """Whether the overwritten guest keeps its snapshots, and gets one more that undoes the restore."""
 
 
 class Restoring(ABC):

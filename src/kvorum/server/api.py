@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import cast
-from urllib.parse import unquote
+from urllib.parse import unquote, urlencode
 
 from aiohttp import hdrs, web
 
@@ -209,16 +209,34 @@ class Api:
         try:
             answer = await self._caller.answer(match, identity, parameters)
         except HandledBy as other:
-            self._check_not_forwarded(request, other.node)
-            _, mark, query = request.raw_path.partition("?")
-            return await self._nodes.forward(
-                request, other.node, self._local_command_headers(creds, identity),
-                body=await request.read() or None,
-                raw_path=f"{PREFIX}{response_format}{other.path}{mark}{query}" if other.path else "",
-            )  # fmt: skip
+            return await self._hand_over(request, other, creds, identity, response_format)
         if isinstance(answer.result, Streamed):
             return await replies.streamed(request, answer.result)
         return replies.result(answer.result, response_format, answer.warnings)
+
+    async def _hand_over(
+        self,
+        request: web.BaseRequest,
+        other: HandledBy,
+        creds: Credentials,
+        identity: Identity | None,
+        response_format: str,
+    ) -> web.StreamResponse:
+        """Pass a request on to another node or another method, which checks the caller's rights again."""
+        if other.parameters is not None and other.node == self._store.node:
+            match, pairs = self._router.match(request.method, other.path), [*other.parameters.items()]
+            await match.load()
+            self._caller.authorise(match, identity, pairs)
+            return await self._call(request, match, creds, identity, pairs, response_format)
+        self._check_not_forwarded(request, other.node)
+        headers, body = self._local_command_headers(creds, identity), await request.read()
+        _, mark, query = request.raw_path.partition("?")
+        if other.parameters is not None:
+            mark, query, body = "", "", urlencode(other.parameters).encode()
+            headers |= {hdrs.CONTENT_TYPE: "application/x-www-form-urlencoded"}
+            headers |= {hdrs.CONTENT_LENGTH: str(len(body))}
+        raw_path = f"{PREFIX}{response_format}{other.path}{mark}{query}" if other.path else ""
+        return await self._nodes.forward(request, other.node, headers, body=body or None, raw_path=raw_path)
 
     async def _forward_token_request(
         self, request: web.BaseRequest, creds: Credentials, daemon: DaemonForwarder

@@ -47,7 +47,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
-from kvorum.core.reconciler import TICK_S, Signal
+from kvorum.core.reconciler import TICK_S, Signal, running
 from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.gate import Participant
@@ -107,6 +107,7 @@ from kvorum.operations.migration.target import Arrivals, Incoming
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.point_in_time.operations import TrackedOperations
 from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.operations.snapshots.undo import Expiry
 from kvorum.operations.vm.change import Changes
 from kvorum.operations.vm.efi_disks import EfiDisks
 from kvorum.operations.vm.found_running import FoundRunning
@@ -207,9 +208,10 @@ def build(
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
         "recovery": recovery.running(),
         "guests": guests_service.running(manager, host),
+        "expired snapshots": running(Expiry(manager, storages, get(Snapshots)).reconciler),
         "notifications": notifications,
         "replication": components.running("replication"),
-        "backup": components.running("backups", "restores", "twins", "single_files"),
+        "backup": components.running("backups", "snapshot_jobs", "restores", "twins", "single_files"),
         "cluster": cluster.part,
         "ha": together(ha_service.watching(get(NodeShutdown), history), components.running("ha")),
         "node": node.part,

@@ -31,6 +31,11 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     protected: bool | None = None
     verification: Verification | None = None
 
+    @property
+    def name(self) -> str:
+        """``n1`` for a node, ``nas`` for a shared storage, or ``n1/local``."""
+        return "/".join(filter(None, (None if self.shared else self.node, self.storage)))
+
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
     """An earlier state of a guest. Its source is ``snapshot``, or ``copy``, or else its places' ``volid``."""
@@ -52,6 +57,10 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     parent: str | None = None
     memory: bool | None = None
     """Whether the guest goes on running from the snapshot."""
+    expires: int | None = None
+    """For a snapshot of the state before going back: when its day is over, in Unix seconds."""
+    job: str | None = None
+    """The job that has taken a snapshot, and whose retention deletes it."""
     copy: CopyRow | None = None
     in_place: bool | None = None
     """Whether the guest's disks can be rolled back to the copy. Otherwise the guest moves to the copy."""
@@ -59,6 +68,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the entry is of another guest that had this id."""
     detaches: list[str] | None = None
     """The disks or mount points that backups leave out. Going back keeps their data, but may detach them."""
+
+    def is_called(self, name: str) -> bool:
+        """Returns whether this is the entry's id, its id without the place, its snapshot or its volume."""
+        names = (self.id, self.id.partition("@")[0], self.snapshot, *(each.volid for each in self.places))
+        return name in names
 
 
 class Unseen(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,17 +96,23 @@ class Timeline(msgspec.Struct, frozen=True, kw_only=True):
     """How a local disk has failed. Going back to a copy with a start then ends the guest at once."""
 
 
+def may_be_backup(name: str) -> bool:
+    """Returns whether the storages must be asked to find an entry by this name."""
+    return name.startswith(BACKUP) or ":" in name
+
+
 def of_snapshots(config: GuestConfig, node: str) -> list[Entry]:
-    """Returns the entries of a guest on ``node``. A failover or a migration makes snapshots of points."""
+    """Returns the entries of a guest on ``node``. A point that has become a snapshot keeps its id."""
     entries = []
     for snapshot in reversed(tree.snapshots(config).values()):  # times have only seconds
-        is_point = tree.is_restore_point(snapshot)
+        point = snapshot.point
         actions: list[Action] = ["clone", "files"] if config.template else ["go-back", "clone", "files"]
         entry = Entry(
-            id=snapshot.name, kind="restore-point" if is_point else "snapshot", time=snapshot.taken_at,
+            id=point or snapshot.name, kind="restore-point" if point else "snapshot", time=snapshot.taken_at,
             places=[Place(node=node)], actions=["delete"] if snapshot.step else [*actions, "delete"],
             size=_capacity(snapshot.disks.values()), at_most=True, snapshot=snapshot.name,
-            notes=None if is_point else snapshot.description.strip() or None,
+            expires=snapshot.until or None, job=snapshot.job or None,
+            notes=None if point or snapshot.until else snapshot.description.strip() or None,
             parent=snapshot.parent or None, memory=snapshot.resumes_guest or None,
         )  # fmt: skip
         entries.append(entry)

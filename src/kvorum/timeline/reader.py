@@ -57,7 +57,7 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
 async def find(ctx: Context, vmid: int, id: str) -> Entry:
     """Returns the entry with this id. Raises ``KvorumError``."""
     timeline = await read(ctx, vmid, with_backups=id.startswith(model.BACKUP))
-    if entry := next((each for each in timeline.entries if each.id == id), None):
+    if entry := next((each for each in timeline.entries if id in (each.id, each.snapshot)), None):
         return entry
     type = Registry(ctx.store).type_of(vmid)
     where = " on the nodes and storages that answer" if timeline.unseen else ""

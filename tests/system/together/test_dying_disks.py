@@ -12,10 +12,10 @@ import pytest
 from guest_copies import OFF, copies, power
 from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
+from way_back import go_back
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.timeline import listing
-from kvorum.cli.timeline import plan
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
@@ -77,11 +77,8 @@ async def test_going_back_takes_a_guest_away_from_its_failed_disk(world: World, 
     await problem(cluster)
     timeline = await cluster.call("GET", "/kvorum/guests/100/timeline")
     assert "A disk on n1 has failed" in listing(timeline, Presentation())
-    text, (call,) = plan(
-        timeline, "go-back", {"vmid": "100", "go-back": timeline["entries"][0]["id"]}, runs=True
-    )
-    assert "It will be on n2" in text and "is stopped first, and runs afterwards" in text
-    task = await cluster.run(*call)
+    text, task = await go_back(cluster, timeline["entries"][0]["id"])
+    assert "It will be on n2" in text and "is stopped at once.\nIt runs afterwards" in text
     assert ("was in sync" in task.log, cluster.runs_on(100)) == (is_in_sync, "n2")
 
 

@@ -199,6 +199,18 @@ async def test_a_method_hands_its_request_over_to_another_node_once(
         assert answer.status == 599
 
 
+@pytest.mark.parametrize("form", ["data", "json", "params"])
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_a_method_hands_other_parameters_to_another_method(
+    cluster: "Cluster", form: str, node: str
+) -> None:
+    sent = {form: {"text": "a b", "flag": "1", "names": node}}
+    url = f"{cluster.n1.url}/api2/json/nodes/n2/elsewhere"
+    async with cluster.client.post(url, headers=await cluster.login(), **sent) as answer:
+        data = (await answer.json())["data"]
+    assert (data["here"], data["text"], data["flag"], data["user"]) == (node, "other & more", 0, "root@pam")
+
+
 async def test_a_large_answer_is_streamed_through_both_hops(cluster: "Cluster") -> None:
     headers = await cluster.login()
     async with cluster.client.get(f"{cluster.n1.url}/api2/json/nodes/n2/many", headers=headers) as answer:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from typing import Any
 from unittest import mock
 
+import msgspec
 import pytest
 
 from kvorum.cli import timeline as command
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.timeline import listing
+from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
@@ -18,6 +20,7 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface.encode import plain
 from kvorum.storage.model import Verification, Volume
 from kvorum.timeline import model
+from kvorum.timeline.plan import Facts, Wishes, plan_of, target_of
 
 BACKUP, FILE = "backup-20260313-210004", "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma"
 DISK = "scsi0: local:100/vm-100-disk-0.qcow2,size=8G\n"
@@ -35,6 +38,12 @@ def timeline(copies: Any = (), backups: Any = ()) -> Any:
     entries = model.of_snapshots(CONFIG, "n1") + model.of_copies([*copies, PRIMARY], CONFIG)  # type: ignore[list-item]
     entries += model.of_backups(backups, "n1", GuestType.VM)
     return plain(model.Timeline(entries=model.joined(entries), unseen=[], node="n1", type="qemu"))
+
+
+def way_back(listed: Any, wishes: Wishes, config: GuestConfig = CONFIG) -> str:
+    whole = msgspec.convert(listed, model.Timeline, strict=False)
+    made = plan_of(whole, target_of(whole, 100, wishes), wishes, Facts(config, primary="n1"))
+    return command.plan_text(plain(made), {"vmid": "100"})  # type: ignore[arg-type]
 
 
 def test_entries_are_sorted_by_time_and_no_two_share_an_id() -> None:
@@ -62,17 +71,17 @@ def test_a_twin_that_has_failed_its_test_is_named_and_not_restored() -> None:
     failed = Verification(state="failed", time=1, text="truncated")
     listed = timeline(backups=[backup("n1", verification=failed, notes="a\n\x1bb"), backup("n2")])
     assert listing(listed, Presentation()).endswith("a  b; TEST FAILED on n1/local")
-    (call,) = command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).calls
-    assert call.parameters == {"vmid": "100", "archive": FILE, "archive-node": "n2", "force": "1"}
+    assert "restored from n2/local" in way_back(listed, Wishes(BACKUP))
 
 
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"go-back": "b"}, "has no state 'b'"),
+        ({"delete": "b"}, "has no state 'b'"),
         ({"go-back": "a", "delete": "a"}, "exclude each other"),
         ({"go-back": "a", "newid": "200"}, "--newid needs --clone"),
-        ({"go-back": "a", "storage": "nas"}, "leave out --storage"),
+        ({"clone": "a", "storage": "nas"}, "leave out --storage"),
+        ({"delete": "a", "keep": "0"}, "--keep needs --go-back"),
         ({"delete": "a"}, "its replication job needs it"),
         ({"delete": BACKUP}, "on n2/local is pinned; use --unpin"),
         ({"pin": "a"}, "it is no backup"),
@@ -88,17 +97,37 @@ def test_a_wrong_or_unconfirmed_action_gets_one_sentence(options: dict[str, str]
 
 
 @pytest.mark.parametrize(
+    ("wishes", "message"),
+    [
+        (Wishes("b"), "has no state 'b'"),
+        (Wishes("a", storage="nas"), "leave out --storage"),
+        (Wishes(BACKUP, place="n3"), "only on n1/local and n2/local"),
+        (Wishes("x"), "choose one of n2 and n3"),
+        (Wishes("old"), "of an earlier guest"),
+    ],
+)
+def test_a_wrong_way_back_gets_one_sentence(wishes: Wishes, message: str) -> None:
+    twins = [{"copy": "x", "kind": "last-state", "node": node} for node in ("n2", "n3")]
+    listed = timeline(
+        [NEWEST, *twins, NEWEST | {"copy": "old", "remark": "foreign"}], map(backup, ("n1", "n2"))
+    )
+    with pytest.raises(KvorumError, match=message):
+        way_back(listed, wishes)
+    assert "It will be on n3" in way_back(listed, Wishes("x", place="n3"))
+
+
+@pytest.mark.parametrize(
     ("id", "kind", "words"),
     [
-        ("x", "last-state", "lacks: scsi1. It loses its snapshots (1)."),
-        ("x", "replica", "lacks: scsi1. It loses the snapshots that the copy lacks."),
+        ("x", "last-state", "scsi1, which the replica lacks.\nIt loses these snapshots: disks."),
+        ("x", "replica", "It loses the snapshots that the replica lacks."),
         (BACKUP, "replica", "go to the storages that they had then"),
     ],
 )
 def test_going_back_says_what_else_changes(id: str, kind: str, words: str) -> None:
     copy = {"copy": "x", "kind": kind, "node": "n2", "lacks": "scsi1 snapshots"}
     listed = timeline([copy], [backup("n1")])
-    assert words in command.plan(listed, "go-back", {"vmid": "100", "go-back": id}).text
+    assert words in way_back(listed, Wishes(id))
 
 
 def test_a_clone_has_its_id_checked_first() -> None:
@@ -122,7 +151,7 @@ def test_a_clone_has_its_id_checked_first() -> None:
 def test_going_back_to_a_backup_names_the_disks_that_stay(config: GuestConfig, key: str) -> None:
     entries = model.of_backups([backup("n1")], "n1", GuestType.VM, config.left_out_of_backups)
     listed: Any = plain(model.Timeline(entries=entries, unseen=[], node="n1", type="qemu"))
-    assert f"leave out {key}: " in command.plan(listed, "go-back", {"vmid": "100", "go-back": BACKUP}).text
+    assert f"leave out {key}: " in way_back(listed, Wishes(FILE), config)
 
 
 @pytest.mark.parametrize(("action", "value"), [("pin", "1"), ("unpin", "0")])
@@ -140,6 +169,24 @@ def test_snapshots_are_lacking_only_where_going_back_loses_them() -> None:
         assert ("lacks snapshots" in text) is is_lacking
 
 
+@pytest.mark.parametrize(
+    ("change", "released", "word"),
+    [
+        ({}, "restore point", "replica"),
+        ({"origin": "set-aside"}, "restore point", "kept replica"),
+        ({"kind": "last-state", "origin": "failover"}, "last state", "kept replica"),
+        ({"kind": "disks", "origin": "left"}, "disks", "kept replica"),
+    ],
+)
+def test_a_terminal_shows_the_manuals_words_and_a_pipe_the_released_ones(
+    change: dict[str, str], released: str, word: str
+) -> None:
+    for is_terminal, expected in ((False, released), (True, word)):
+        with mock.patch("sys.stdout.isatty", return_value=is_terminal):
+            row = listing(timeline([NEWEST | change]), Presentation()).splitlines()[1]
+        assert f"  {expected}  " in row
+
+
 def test_an_id_that_nothing_has_is_an_error() -> None:
-    with pytest.raises(CommandFailure, match="no guest, copy or backup"):
+    with pytest.raises(CommandFailure, match="no guest, replica or backup"):
         listing({"entries": [], "unseen": []}, Presentation())

@@ -23,6 +23,7 @@ from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
 from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root, restored_filter
 from kvorum.operations.same_macs import note_same_macs
+from kvorum.operations.snapshots import undo
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container
@@ -71,7 +72,10 @@ class RestoreWork(Restoring):
         async def run(log: TaskLog) -> None:
             await note_same_macs(ctx, vmid, cards, log)
             async with _noting_damage(ctx, options.archive, archive):
-                await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
+                keeping = undo.keeping(ctx, vmid, log, wanted=options.keeps_present)
+                await self._restores.restore(
+                    prepared, rate_kib_s=rate, keeping=keeping, who=ctx.identity.name, log=log
+                )
 
         return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
 

@@ -33,6 +33,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, step
 from kvorum.guests import firewall, windows_passwords
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes, volume_references
@@ -75,6 +76,7 @@ class Prepared:
     def needs(self, replaced: Collection[VolumeId]) -> list[Need]:
         """Returns the space for the new disks. ``replaced`` are the volumes of the overwritten guest."""
         needs, content = [], self.content
+        replaced = () if self.options.keeps_present else replaced
         for archived in self.plan.disks:
             kind, _ = self.targets[archived.key]
             data = content.data_bytes.get(archived.device, 0)
@@ -146,10 +148,13 @@ class Restores:
         *,
         origin: Origin = Origin.USER,
         rate_kib_s: int = 0,
+        keeping: contextlib.AbstractAsyncContextManager[None] | None = None,
         who: str,
         log: TaskLog,
     ) -> None:
         """Restore the guest, and start it if requested. A guest under HA is started by a request to HA.
+
+        ``keeping`` takes the snapshot for ``RestoreOptions.keeps_present``, once the guest is off.
 
         Raises ``KvorumError``. If the error occurs before the new configuration is written, everything stays
         as it was. An error in the final steps (firewall rules, pool, start) does not undo the restore.
@@ -161,7 +166,7 @@ class Restores:
         if options.shutdown and (existing := await self._check_target_vmid(options, may_run=True)):
             await self._storages.space.check(prepared.needs(own_volumes(existing)))
         off = power.switched_off(self._manager, vmid, who, log, wanted=options.shutdown and options.force)
-        async with off, self._manager.gate.hold(restoring):
+        async with off, keeping or contextlib.nullcontext(), self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
             async with (
@@ -179,6 +184,8 @@ class Restores:
                     )
                 new_disks = await self._allocate(prepared, operation, log)
                 after = _restored_config(prepared.plan, new_disks, before)
+                if options.keeps_present:
+                    after = tree.with_snapshots_of(before, after)
                 if options.live:
                     await self._restore_live(prepared, before, after, room, rate_kib_s, who, log)
                 else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -25,7 +26,7 @@ def listing(value: Any, presentation: Presentation) -> str:
     if "failure" in value:
         lines.append(f"A disk on {value['node']} has failed: {value['failure']}.")
     if not lines and "node" not in value:
-        raise CommandFailure("no guest, copy or backup has this id; check the VMID")
+        raise CommandFailure("no guest, replica or backup has this id; check the VMID")
     return "\n".join(lines) or "There is no earlier state yet."
 
 
@@ -41,7 +42,7 @@ def places_text(places: Sequence[Json]) -> str:
 
 def _row(entry: Json) -> tuple[str, ...]:
     space = "<= " * bool(entry.get("at_most")) + size(entry["size"]) if entry["size"] else "-"
-    time, kind = moment(entry["time"]) if entry["time"] else "-", entry["kind"].replace("-", " ")
+    time, kind = moment(entry["time"]) if entry["time"] else "-", _kind(entry)
     return (
         entry["id"],
         time,
@@ -50,6 +51,15 @@ def _row(entry: Json) -> tuple[str, ...]:
         space,
         "; ".join(filter(None, _notes(entry))),
     )
+
+
+def _kind(entry: Json) -> str:
+    """Returns the manual's word in a terminal. Scripts get the API's kinds, as released."""
+    kind: str = entry["kind"]
+    if kind in ("snapshot", "backup") or not sys.stdout.isatty():
+        return kind.replace("-", " ")
+    is_kept = kind == "last-state" or entry.get("copy", {}).get("origin") in ("set-aside", "left")
+    return "kept replica" if is_kept else "replica"
 
 
 def _notes(entry: Json) -> list[str]:
@@ -62,6 +72,7 @@ def _notes(entry: Json) -> list[str]:
     own = "".join(each if each.isprintable() else " " for each in entry.get("notes", "")[:_NOTES_WIDTH])
     return [
         own.strip(),
+        f"before going back; kept until {moment(entry['expires'])}" if "expires" in entry else "",
         "with memory" * bool(entry.get("memory")),
         "of an earlier guest with this id" if entry.get("earlier") else copy.get("note", ""),
         f"lacks {' '.join(lacks)}" if lacks else "",

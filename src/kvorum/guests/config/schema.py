@@ -274,6 +274,7 @@ COMMON: Mapping[str, Option] = {
     "snaptime": integer(0),
     "snapstate": TEXT,
     "snapexpiry": TEXT,
+    "snapscope": TEXT,
     "startup": property_option(values.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),
     "tags": Option(
         _check_tags,

@@ -180,6 +180,7 @@ _INTERNAL = frozenset(
         "runningcpu",
         "runningmachine",
         "snapexpiry",
+        "snapscope",
         "snapstate",
         "snaptime",
         "vmstate",

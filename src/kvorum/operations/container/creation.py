@@ -8,7 +8,8 @@ configuration. A failure, a cancellation or a crash before that write leaves eve
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.access import put_in_pool, read_users, rights_on
@@ -18,8 +19,9 @@ from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
 from kvorum.core.plain_text import listed
-from kvorum.guests import firewall
+from kvorum.guests import firewall, snapshot_tree
 from kvorum.guests.claims import check_no_vm_waits
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
@@ -35,6 +37,7 @@ from kvorum.operations.container.variables import refusal_by_peers
 from kvorum.operations.destroy import Removal
 from kvorum.operations.parameters import LONGEST_SETTING
 from kvorum.operations.rights import Request, check_image, check_rights
+from kvorum.operations.snapshots import undo
 from kvorum.operations.volumes.creation import random_mac
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.storage import Storages
@@ -72,6 +75,13 @@ class Plan:
     """See ``NewVolumes``."""
     shutdown: bool = False
     """Whether to shut down the container that is replaced."""
+    keeps_present: bool = False
+    """See ``RestoreOptions``."""
+
+    @property
+    def freed(self) -> list[VolumeId]:
+        """The volumes whose space comes back at the end."""
+        return own_volumes(self.replaces) if self.replaces is not None and not self.keeps_present else []
 
 
 def with_macs(
@@ -161,11 +171,11 @@ class Creation:
             if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):
                 log.line(f"{config.label}: these permissions already exist: {'; '.join(rights)}")
             if plan.shutdown and plan.replaces is not None:
-                await self._storages.space.check(new.growth(plan.data_bytes, own_volumes(plan.replaces)))
+                await self._storages.space.check(new.growth(plan.data_bytes, plan.freed))
             off = power.switched_off(self._manager, vmid, who, log, wanted=plan.shutdown)
-            async with off, self._manager.gate.hold(operation):
-                await self._check_id(plan, operation)
-                await self._create(plan, operation, new, log)
+            async with off, self._keeping(plan, log) as current, self._manager.gate.hold(operation):
+                await self._check_id(current, operation)
+                await self._create(current, operation, new, log)
                 if plan.is_restore and plan.replaces is not None:
                     await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
             if plan.pool:
@@ -182,6 +192,17 @@ class Creation:
             run,
             result=f"{config.label} is {'restored' if plan.is_restore else 'created'}",
         )
+
+    @contextlib.asynccontextmanager
+    async def _keeping(self, plan: Plan, log: TaskLog) -> AsyncIterator[Plan]:
+        """Take the snapshot that undoes a restore, if it is wanted. Yields the plan that knows of it."""
+        registry, vmid = self._manager.registry, plan.config.vmid
+        if plan.replaces is None or not plan.keeps_present:
+            yield plan
+            return
+        registry.file_of(plan.replaces)  # the rights were checked against this version
+        async with undo.keeping(self._ctx, vmid, log, wanted=True):
+            yield replace(plan, replaces=registry.container_config(vmid))
 
     async def _convert(self, vmid: int, log: TaskLog) -> None:
         """Do what ``pct template`` does. A storage without base images still holds a template."""
@@ -206,7 +227,7 @@ class Creation:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
         old_volumes = own_volumes(before) if before is not None else []
         async with (
-            self._storages.space.reserve(new.growth(plan.data_bytes, old_volumes)) as room,
+            self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
                 vmid,
                 operation.purpose,
@@ -229,7 +250,10 @@ class Creation:
                 log.line(f"extracting archive '{plan.source}'")
             further = await room.guard(self._fill(plan.fill, config, new, log))
             further = check_added(self._ctx, config, further, log) if further else further
-            await self._manager.gate.commit_new_disks(operation, before, config.edit(further))
+            after = config.edit(further)
+            if plan.keeps_present:
+                after = snapshot_tree.with_snapshots_of(before, after)
+            await self._manager.gate.commit_new_disks(operation, before, after)
 
     async def _fill(
         self, fill: Fill, config: ContainerConfig, new: NewVolumes, log: TaskLog

@@ -142,6 +142,7 @@ async def work(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
         firewall=filter.rules, qcow2=restored.qcow2, shutdown=options.shutdown and present is not None,
+        keeps_present=options.keeps_present,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 

@@ -13,6 +13,7 @@ from decimal import Decimal
 from kvorum.core.errors import Failure, ParameterError
 from kvorum.core.guest_errors import GuestConfigError, GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.references import own_volumes
@@ -47,6 +48,8 @@ def plan_of(
     replaces all of the backup's mount points.
     """
     changes = dict(options.changes or {})
+    if present is not None and options.keeps_present:
+        present = tree.without_snapshots(present)  # they stay, and keep their own volumes
     saved = ContainerConfig.parse(options.vmid, text, "pct.conf")
     dropped = frozenset(
         key for key in (*saved.settings, *saved.ignored) if ROOT in changes and is_disk_key(key)

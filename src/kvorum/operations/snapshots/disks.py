@@ -8,7 +8,7 @@ same instant.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -88,12 +88,22 @@ class Disks:
                     f"'{self._type.timeline(self._vmid)}' lists its last state, and can delete it"
                 )
 
-    async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:
-        """Raise ``KvorumError`` if any of the disks can't be rolled back. Changes nothing."""
+    async def check_rollback(
+        self, disks: Mapping[str, Disk], name: str, deletable: Collection[str] = ()
+    ) -> set[str]:
+        """Raise ``KvorumError`` if any of the disks can't be rolled back. Changes nothing.
+
+        Returns those of the snapshots in ``deletable`` that must be deleted first.
+        """
         self.check(disks)
+        in_the_way: set[str] = set()
         for kind, volume in self._volumes(disks):
             async with asyncio.timeout(STORAGE_DEADLINE_S):
-                await Snapshots.of(kind).check_rollback(volume, name)
+                newer = await Snapshots.of(kind).newer_in_the_way(volume, name) if deletable else []
+                if not newer or any(each not in deletable for each in newer):
+                    await Snapshots.of(kind).check_rollback(volume, name)
+            in_the_way.update(newer)
+        return in_the_way
 
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the guest must be paused while its disks are snapshotted.

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import dataclass
+
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights, rolled_back_filter
+from kvorum.operations.snapshots import undo
 from kvorum.operations.snapshots.snapshots import Snapshots
 
 NOTES_BYTES = 8 << 10
@@ -23,12 +28,18 @@ def rows(ctx: Context, vmid: int) -> list[tree.Row]:
     return tree.rows(manager.registry.config(vmid), file.digest, manager.running(vmid) is not None)
 
 
+def is_full(ctx: Context, config: GuestConfig) -> bool:
+    """Returns whether a guest has as many snapshots as the caller may give it."""
+    is_large = len(tree.names_of(config)) >= MAX_SNAPSHOTS or len(config.document.lines) >= MAX_LINES
+    return is_large and not ctx.allowed("/", "Sys.Modify")
+
+
 def take(ctx: Context, vmid: int, name: str, description: str, *, with_memory: bool = False) -> Work:
     """Returns the task that takes a snapshot. Raises ``KvorumError``."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     config = snapshots.check_taking(vmid, name)
-    count, lines = len(tree.names_of(config)), len(config.document.lines)
-    if (count >= MAX_SNAPSHOTS or lines >= MAX_LINES) and not ctx.allowed("/", "Sys.Modify"):
+    if is_full(ctx, config):
+        count, lines = len(tree.names_of(config)), len(config.document.lines)
         raise GuestError(
             f"{config.label} has {count} snapshots in {lines} lines, and the limits are {MAX_SNAPSHOTS} and "
             f"{MAX_LINES}; delete a snapshot first"
@@ -51,10 +62,28 @@ def delete(ctx: Context, vmid: int, name: str, *, force: bool) -> Work:
     return Work(f"{config.type.tasks}delsnapshot", str(vmid), run)
 
 
-async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool) -> Work:
+@dataclass(frozen=True, slots=True)
+class Extras:
+    """What going back in the timeline adds to a plain rollback."""
+
+    shuts_down: bool = False
+    """Whether a running guest is shut down instead of stopped."""
+    keeps_present: bool = False
+    """Whether a snapshot keeps the present state for a day."""
+    disks_only: bool = False
+    deleting: Sequence[str] = ()
+    """The result of ``Snapshots.in_the_way``."""
+
+
+_PLAIN = Extras()
+
+
+async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: Extras = _PLAIN) -> Work:
     """Returns the task that rolls a guest back. Raises ``KvorumError``."""
     snapshots, manager, who = ctx.service(Snapshots), ctx.service(GuestManager), ctx.identity.name
-    config, snapshot = await snapshots.check_rollback(vmid, name)
+    config, snapshot = await snapshots.check_rollback(vmid, name, extras.deleting)
+    if extras.deleting:
+        ctx.require(f"/vms/{vmid}", "VM.Snapshot")
     raw = config.document.raw_lines(name)
     check_rights(ctx, Request(Kind.ROLLBACK, vmid, config, inherited=snapshot.settings, raw=raw))
     starts = snapshot.resumes_guest and manager.running(vmid) is None
@@ -66,7 +95,15 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool) -> Work:
         filter = rolled_back_filter(ctx, snapshot.settings, manager.registry.config(vmid))
         for warning in filter.warnings:
             log.warn(warning)
-        await snapshots.roll_back(vmid, name, who=who, log=log, cards=filter.cards)
+        async with (
+            power.switched_off(manager, vmid, who, log, wanted=extras.shuts_down),
+            undo.keeping(ctx, vmid, log, wanted=extras.keeps_present),
+        ):
+            for newer in extras.deleting:
+                await snapshots.delete(vmid, newer, who=who, log=log)
+            await snapshots.roll_back(
+                vmid, name, who=who, log=log, cards=filter.cards, disks_only=extras.disks_only
+            )
         if start and not snapshot.resumes_guest:
             await power.start(manager, vmid, who, log)
 

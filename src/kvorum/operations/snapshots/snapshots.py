@@ -16,7 +16,7 @@ from __future__ import annotations
 import contextlib
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -29,6 +29,7 @@ from kvorum.core.recovery import Urgency
 from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import Snapshot, Step
 from kvorum.guests.vm_config import VmConfig
@@ -199,9 +200,22 @@ class Snapshots:
 
     # Rolling back
 
-    async def check_rollback(self, vmid: int, name: str) -> tuple[GuestConfig, Snapshot]:
+    async def in_the_way(self, vmid: int, name: str) -> list[str]:
+        """Returns the newer snapshots that must go before a rollback, as on ZFS. All would expire anyway.
+
+        Raises ``KvorumError`` if the disks can't be rolled back even then.
+        """
+        config = self._registry.config(vmid)
+        expiring = [s.name for s in tree.snapshots(config).values() if s.job or s.until or s.point]
+        disks = tree.snapshot(config, name).disks
+        return sorted(await self._closed(vmid).check_rollback(disks, name, expiring))
+
+    async def check_rollback(
+        self, vmid: int, name: str, deleting: Collection[str] = ()
+    ) -> tuple[GuestConfig, Snapshot]:
         """Check that a guest can be rolled back to the snapshot ``name``. Changes nothing.
 
+        ``deleting`` are the snapshots that the caller will delete first.
         Returns the guest's configuration and the snapshot. Raises ``KvorumError`` if the check fails.
         """
         self._manager.gate.check(Operation(Kind.ROLLBACK, vmid, Origin.USER))
@@ -216,18 +230,26 @@ class Snapshots:
                 "another one"
             )
         tree.rolled_back(config, name, str(uuid.uuid4()))
-        await self._closed(vmid).check_rollback(snapshot.disks, name)
+        await self._closed(vmid).check_rollback(snapshot.disks, name, deleting)
         if snapshot.memory is not None and not snapshot.has_foreign_memory:
             await self._storages.of(snapshot.memory).size(snapshot.memory)
         return config, snapshot
 
     async def roll_back(
-        self, vmid: int, name: str, *, who: str, log: TaskLog, cards: Mapping[str, str] | None = None
+        self,
+        vmid: int,
+        name: str,
+        *,
+        who: str,
+        log: TaskLog,
+        cards: Mapping[str, str] | None = None,
+        disks_only: bool = False,
     ) -> None:
         """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
 
         The guest resumes only if the snapshot has saved memory and includes all of the guest's disks.
-        ``cards`` replace those in the snapshot itself, so that they also count after a crash.
+        ``cards`` replace those in the snapshot itself, so that they also count after a crash. With
+        ``disks_only``, the guest keeps its settings.
 
         Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
         step fails, the node retries until the rollback is complete.
@@ -237,8 +259,9 @@ class Snapshots:
         ):
             config, snapshot = await self.check_rollback(vmid, name)
             target = config.with_document(config.document.with_values({name: cards or {}}))
+            marked = tree.marked(target, name, Step.ROLL_BACK, disks_only=disks_only)
             try:
-                await self._registry.replace(config, tree.marked(target, name, Step.ROLL_BACK), who=who)
+                await self._registry.replace(config, marked, who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
                 await run_to_completion(self._finish_or_undo(vmid, log))
@@ -275,9 +298,10 @@ class Snapshots:
             and vmid in volumes_of(self._manager).attachments()
         ):
             raise GuestError(f"the volumes of {config.label} are still mounted")
-        volumes = {key: disk.file for key, disk in snapshot.disks.items()}
+        disks = tree.disks_to_roll_back(config, snapshot)
+        volumes = {key: disk.file for key, disk in disks.items()}
         async with self._manager.starter.tracker.rolling_back(vmid, f"{SNAPSHOT}.{snapshot.name}", volumes):
-            await self._closed(vmid).roll_back(snapshot.disks, snapshot.name, log)
+            await self._closed(vmid).roll_back(disks, snapshot.name, log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
         await self._registry.replace(config, after, who="root@pam", rewritten=volumes.values())
 
@@ -352,14 +376,17 @@ class Snapshots:
     async def _delete(
         self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
     ) -> None:
+        after = tree.deleted(config, snapshot.name)
         volumes = [snapshot.memory] if snapshot.memory is not None else []
+        if snapshot.until:  # it may be all that keeps the disks from before a restore
+            volumes = sorted({*own_volumes(config)} - {*own_volumes(after)}, key=str)
         deleted_at = {**self._deleted_at, (config.vmid, snapshot.name): snapshot.taken_at}
         self._deleted_at = {key: at for key, at in deleted_at.items() if at >= int(time.time())}
         async with self._unfinished.operation(
             config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
         ):
             await (await self._disks(config.vmid)).delete(snapshot.disks, snapshot.name, log, force=force)
-            await self._registry.replace(config, tree.deleted(config, snapshot.name), who="root@pam")
+            await self._registry.replace(config, after, who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""

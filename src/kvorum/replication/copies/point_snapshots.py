@@ -7,10 +7,12 @@ of its data, so it is replicated and migrates like the user's snapshots, until i
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
+from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
@@ -31,10 +33,11 @@ from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
 from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
-from kvorum.replication.records.replica import Point, Replica
+from kvorum.replication.records.replica import PREFIX, Point, Replica
 from kvorum.replication.records.retention import Dated, dated, in_disks, oldest_first
-from kvorum.replication.transfer.storages import has_slow_snapshots, is_short
 from kvorum.storage import Storages
+from kvorum.storage.images import qcow2_snapshots
+from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.store import Store
 
 MAX_SNAPSHOTS = 100
@@ -43,6 +46,7 @@ MAX_SNAPSHOTS = 100
 Each enlarges the guest's configuration, and its TPM state may have to be copied before the guest can run.
 """
 UNDO_NOTE = "The disks before going back to a restore point"
+_POINT = re.compile(rf"{PREFIX}[0-9a-f]{{16}}")
 
 
 class CopyJudge:
@@ -246,10 +250,10 @@ def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
 
 async def expire(
     manager: GuestManager, storages: Storages, job: Job, in_replica: Sequence[Dated], log: TaskLog
-) -> None:
+) -> bool:
     """Delete the restore points in a guest's disks that have expired, or that give way for lack of space.
 
-    Raises ``KvorumError``; the next call goes on.
+    Returns whether any has given way. Raises ``KvorumError``; the next call goes on.
     """
     vmid, registry = job.vmid, manager.registry
 
@@ -262,13 +266,13 @@ async def expire(
     middle = job.retention.giving_way(
         [each.name for each in (*dated(here), *in_replica[-1:]) if each.name not in expired]
     )
-    if middle and await is_short(storages, {disk.file for each in here for disk in each.disks.values()}):
+    if middle and await _needs_room(manager, storages, vmid, here):
         doomed = expired | middle
     quick = {each.name: await _quick(storages, each.disks) for each in here if each.name in doomed}
     # Another clean-up is worth waiting for. A migration or a backup may take hours, or wait for this run.
     busy = manager.gate.busy(vmid)
     if not quick or (busy is not None and busy.kind is not Kind.CLEAN_UP):
-        return
+        return False
     async with manager.gate.hold(removal(vmid, stays_in_sync=not any(quick.values()))):
         for snapshot in (each for each in deletable() if each.name in quick):
             disks, name = await present_disks(manager, storages, vmid), snapshot.name
@@ -281,6 +285,31 @@ async def expire(
                 )
             else:
                 log.warn(f"restore point '{name}' has given way, because its storage is nearly full")
+    return doomed != expired
+
+
+async def _needs_room(
+    manager: GuestManager, storages: Storages, vmid: int, points: Sequence[tree.Snapshot]
+) -> bool:
+    """Returns whether the points' storage is nearly full, and the guest has no spent point left on it."""
+    if not await is_short(storages, {disk.file for each in points for disk in each.disks.values()}):
+        return False
+    spent = await spent_in_disks(manager, storages, vmid)
+    return not await is_short(storages, {str(volume) for volume, _ in spent})
+
+
+async def spent_in_disks(manager: GuestManager, storages: Storages, vmid: int) -> list[tuple[VolumeId, str]]:
+    """Returns the former restore points in a guest's qcow2 images, each image's oldest first."""
+    config, shared = manager.registry.config(vmid), contents.read_shared_storages(manager.store)
+    spent = []
+    for volume in {ref.volume for ref in volume_references(config) if ref.is_owned}:
+        if volume.storage in shared or config.template or not volume.name.endswith(".qcow2"):
+            continue
+        kind, listed = storages.of(volume), tree.snapshots(config)
+        table = await kind.access(qcow2_snapshots.table, kind.file(volume))
+        names = (name.decode(errors="replace") for name, _ in table or ())
+        spent += [(volume, name) for name in names if _POINT.fullmatch(name) and name not in listed]
+    return spent
 
 
 async def _quick(storages: Storages, disks: Mapping[str, Disk]) -> dict[str, Disk]:

@@ -8,31 +8,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
-from kvorum.guests.config.references import volume_references
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.disks import present_disks
-from kvorum.replication.copies.point_snapshots import removal
+from kvorum.replication.copies.point_snapshots import removal, spent_in_disks
 from kvorum.replication.records import primary
-from kvorum.replication.records.contents import read_shared_storages
-from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import Replicas
-from kvorum.replication.transfer.storages import is_short
 from kvorum.storage import Storages
-from kvorum.storage.images import qcow2_snapshots
+from kvorum.storage.snapshot_cost import is_short
 
 log = logging.getLogger(__name__)
 
 SWEEP_S = 60.0
-_POINT = re.compile(rf"{PREFIX}[0-9a-f]{{16}}")
 
 
 class SpentPoints:
@@ -70,7 +63,7 @@ class SpentPoints:
         manager, version = self._manager, self._manager.registry.file(vmid).version
         if self._clean.get(vmid) == version:
             return
-        if not (spent := await self._find(vmid)):
+        if not (spent := await spent_in_disks(manager, self._storages, vmid)):
             self._clean[vmid] = version
         for volume, name in spent:
             is_urgent = await is_short(self._storages, [str(volume)])
@@ -82,18 +75,8 @@ class SpentPoints:
                     disks = await present_disks(manager, self._storages, vmid)
                     await disks.delete({str(volume): Disk(str(volume), {})}, name, DaemonLog())
                     log.info("deleted the former restore point '%s' from '%s'", name, volume)
-
-    async def _find(self, vmid: int) -> list[tuple[VolumeId, str]]:
-        config, shared = self._manager.registry.config(vmid), read_shared_storages(self._manager.store)
-        spent = []
-        for volume in {ref.volume for ref in volume_references(config) if ref.is_owned}:
-            if volume.storage in shared or config.template or not volume.name.endswith(".qcow2"):
-                continue
-            kind = self._storages.of(volume)
-            table = await kind.access(qcow2_snapshots.table, kind.file(volume))
-            names = {name.decode(errors="replace") for name, _ in table or ()} - tree.snapshots(config).keys()
-            spent += [(volume, name) for name in sorted(names) if _POINT.fullmatch(name)]
-        return spent
+            if manager.running(vmid):
+                return  # one pause in a sweep, or the guest's requests would time out
 
     async def _is_own(self, vmid: int, volume: VolumeId) -> bool:
         """Returns whether a volume is the guest's disk, and not another copy that has the disk's name."""

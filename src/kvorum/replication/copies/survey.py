@@ -261,6 +261,12 @@ class Survey:
     def _suspects(self) -> list[str]:
         return sorted({*self.may_run, *self.silent})
 
+    @property
+    def to_confirm(self) -> list[str]:
+        """The nodes that the administrator must declare off before the guest switches to a copy."""
+        is_at_home = self.owner_has_disks or self.holdings.get(self.owner, Holding()).failure
+        return [] if is_at_home else self._suspects()
+
     def refusal(self, copy: KeptCopy, *, confirmed: bool) -> str:
         """Returns why the guest must not switch to a copy now, or "" if it may.
 
@@ -288,8 +294,7 @@ class Survey:
             return f"{label} is on node '{owner}', which is online but does not answer; check pvedaemon there"
         if owner != copy.node and owner in self.holdings and self.holdings[owner].is_busy:
             return f"{label} is busy on node '{owner}'; wait until that task has ended, then try again"
-        is_at_home = self.owner_has_disks or self.holdings.get(owner, Holding()).failure
-        if self._suspects() and not confirmed and not is_at_home:
+        if self.to_confirm and not confirmed:
             return (
                 f"{label} may still be running on {_nodes(self._suspects())} and would then run twice; "
                 "switch that node off, then confirm this with --source-is-off 1"

@@ -51,6 +51,7 @@ from kvorum.replication.records.freshness_reader import (
     encode_errors,
 )
 from kvorum.replication.transfer.progress import Progress
+from kvorum.replication.transfer.room import DoesNotFit
 from kvorum.replication.transfer.source import Sent, bitmap_prefix
 from kvorum.store import Edit, Store, edit_files
 
@@ -149,6 +150,8 @@ class Runner:
         self._logs: dict[str, JobLog] = {}
         self._warnings: dict[str, list[str]] = {}
         """The first warnings of the run that made each job's newest restore point."""
+        self._without_space = set[str]()
+        """The jobs whose changes did not fit on the target, and that have not succeeded since."""
         self._runs: dict[str, asyncio.Task[Ended]] = {}
         self._pauses: dict[str, _Pause] = {}
         """By the guest's id."""
@@ -193,6 +196,10 @@ class Runner:
         """Returns whether a job is running, waits for its turn, or is so new that it has no state yet."""
         job = self._state.jobs.get(id)
         return job is None or job.running or (job.due is not None and job.due <= time.time())
+
+    def lacks_space(self, id: str) -> bool:
+        """Returns whether a job fails because its target has no space for the guest's changes."""
+        return id in self._without_space
 
     def is_excused(self, id: str) -> bool:
         """Returns whether a job's last run has failed only because its target was offline or starting."""
@@ -447,6 +454,7 @@ class Runner:
                 self._warnings[id] = job_log.warnings
             job_log.line(detail(f"{id}: end replication job"))
             ended = Ended(id, sync=sent.at)
+            self._without_space.discard(id)
         except GuestLocked as error:
             ended = Ended(id, error=str(error), busy=True)
         except KvorumError as error:
@@ -467,6 +475,8 @@ class Runner:
 
     def _failure(self, id: str, error: KvorumError) -> Ended:
         store, target = self._store, self._state.jobs[id].target
+        if isinstance(error, DoesNotFit):
+            self._without_space.add(id)
         if target in outages.absent(store):
             return Ended(id, error=str(error), excuse=Excuse.TARGET_OFF)
         is_early = isinstance(error, Unreachable) or (error.cause and error.cause["code"] in _NOT_READY)

@@ -49,6 +49,7 @@ class RollbackParameters(Parameters):
     point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr copies' lists it.")
     shutdown: Boolean = Field(False, description=power.SHUTDOWN)
     start: Boolean = Field(False, description="Start the VM afterwards. This needs VM.PowerMgmt.")
+    keep: Boolean = Field(True, description="First save the present disks on the target, for a day.")
 
 
 class CloneParameters(NewVmParameters):
@@ -108,7 +109,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     async def work(log: TaskLog) -> None:
         with kept:
             async with power.switched_off(manager, job.vmid, who, log, wanted=p.shutdown):
-                await rollback.run(job, p.point, who=who, log=log)
+                await rollback.run(job, p.point, saves=p.keep, who=who, log=log)
         if p.start:
             await power.start(manager, job.vmid, who, log)
 

@@ -21,14 +21,13 @@ import msgspec
 
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.configs import parse_config
+from kvorum.guests.snapshot_tree import POINT_PREFIX, UNDO_S
 from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
 
-PREFIX = "replica-"
+PREFIX = POINT_PREFIX
 ROLLBACK_LOCK = "rollback"
-UNDO_S = 24 * 3600
-"""How long the restore point that undoes a rollback stays, however few points its job keeps."""
 Labels: TypeAlias = Mapping[str, str]
 """The guest's snapshots that one volume has: the label of each (see ``carried``), by name."""
 

@@ -555,10 +555,10 @@ class Replicas:
         if (replica := await self.current(job)) and replica.draft and replica.draft.base != unless:
             await self._write(core.undrafted(replica))
 
-    async def seal(self, job: str, at: float, *, defers: bool) -> None:
+    async def seal(self, job: str, at: float) -> None:
         """Make a restore point of what an ended session has left in the closed volumes.
 
-        ``defers`` leaves its snapshots to ``take_owed``. Raises ``KvorumError``, and can be repeated.
+        Its snapshots are left to ``take_owed``. Raises ``KvorumError``, and can be repeated.
         """
         await self.take_owed(job)
         await self.check(job)
@@ -572,14 +572,12 @@ class Replicas:
         for key, volume in base.disks.items():
             if key in STATE_DISKS:  # only runs write to it, and the last one may have been interrupted
                 await self._roll_back(replica, volume, base)
-        await (self._write if defers else self._write_with_snapshots)(core.sealed(replica, at))
+        await self._write(core.sealed(replica, at))
 
     async def take_owed(self, job: str) -> None:
         """Take the snapshots of ``Replica.owed``. No process writes to them. Raises ``KvorumError``."""
-        if (replica := await self.current(job)) is not None and replica.owed is not None:
-            await self._write_with_snapshots(replica)
-
-    async def _write_with_snapshots(self, replica: Replica) -> None:
+        if (replica := await self.current(job)) is None or replica.owed is None:
+            return
         point = replica.points[-1]
         for volume in point.disks.values():
             with contextlib.suppress(NotADiskImage):  # ``check`` then misses the snapshot

@@ -41,6 +41,7 @@ from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.errors import NoSpace
 
 
 class Rollback:
@@ -90,8 +91,11 @@ class Rollback:
             return False
         return not (tree.unsettled(config) or failover.pending(self._manager.store, config.vmid))
 
-    async def run(self, job: Job, id: str, *, who: str, log: TaskLog) -> None:
-        """Roll the guest's disks back to a restore point. Raises ``KvorumError``."""
+    async def run(self, job: Job, id: str, *, saves: bool = True, who: str, log: TaskLog) -> None:
+        """Roll the guest's disks back to a restore point. Raises ``KvorumError``.
+
+        Without ``saves``, the present disks are lost. That is the way back when they don't fit on the target.
+        """
         vmid, gate = job.vmid, self._manager.gate
         operation = Operation(
             Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to restore point {id}", who
@@ -103,12 +107,12 @@ class Rollback:
                 if config.lock != ROLLBACK_LOCK:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
-            saved = await self._restore_disks(operation, job, id, config, log)
+            saved = await self._restore_disks(operation, job, id, config, saves, log)
         done = f"the disks of {config.label} are rolled back to restore point {id}"
-        log.line(result(f"{done}; to undo that, go back to {saved}"))
+        log.line(result(f"{done}; to undo that, go back to {saved}" if saved else done))
         # Replicate at once, so that a failover would use the restored disks.
         try:
-            await self._sender.run(job, log, keep_point=saved, extra=True)
+            await self._sender.run(job, log, keep_point=saved or id, extra=True)
         except KvorumError as error:
             log.warn(
                 f"the rolled-back disks could not be replicated: {error}; until the job's next run, the "
@@ -116,7 +120,7 @@ class Rollback:
             )
 
     async def _restore_disks(
-        self, operation: Operation, job: Job, id: str, config: GuestConfig, log: TaskLog
+        self, operation: Operation, job: Job, id: str, config: GuestConfig, saves: bool, log: TaskLog
     ) -> str:
         """Save the locked guest's disks, roll them back, and unlock it. Returns the id of the saved point."""
         vmid, who, registry = job.vmid, operation.who, self._manager.registry
@@ -124,11 +128,13 @@ class Rollback:
         try:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
-            if maybe_modified:
+            saved = ""
+            if saves and maybe_modified:
                 saved = str(await self._sender.call(job, "newest") or "")
-            else:
+            elif saves:
                 log.line("saving the current disks as a restore point")
                 saved = await self._save(job, id, log)
+            if not maybe_modified:
                 await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.gate.hold(operation):
                 # The target may return its volumes to the point. So after a failure, nothing is known.
@@ -172,6 +178,10 @@ class Rollback:
         """Make a restore point of the guest's disks, and return its id. The restore point ``id`` stays."""
         try:
             return (await self._sender.run(job, log, keep_point=id)).id
+        except NoSpace as error:
+            raise ReplicationError(
+                f"the present disks can't be kept: {error}; to go back and lose them, add --keep 0"
+            ) from error
         except (StorageError, DiskDamaged) as error:
             raise ReplicationError(
                 f"{error}; a rollback needs the {self._manager.type_of(job.vmid).noun}'s present disks, so "

@@ -30,19 +30,20 @@ from kvorum.guests.registry import Registry
 from kvorum.qemu.host_resources import HostResources
 from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.qemu.transport.serving import OpenVolumes
-from kvorum.replication.records import legacy, primary
+from kvorum.replication.records import primary
 from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.records.record import Sync
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.overlays import Overlays
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError, SessionLost
-from kvorum.replication.transfer.storages import StorageVolumes, has_slow_snapshots
+from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace, NotADiskImage
 from kvorum.storage.images.formats import Holds
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.images.operations import merge_overlay
 from kvorum.storage.opened import OpenVolume
+from kvorum.storage.snapshot_cost import has_slow_snapshots
 from kvorum.storage.space import shortage
 from kvorum.store import Store
 from kvorum.vm.synchronous.server import ReplicaServer
@@ -368,9 +369,7 @@ class SessionHost:
             if replica is None or primary.is_promoted(self._store, replica):
                 return
             if replica.session:
-                await self._replicas.seal(
-                    job, await self._last_moment(replica), defers=legacy.is_over(self._store)
-                )
+                await self._replicas.seal(job, await self._last_moment(replica))
             if not promoting:
                 await self._replicas.take_owed(job)
         except KvorumError as error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,23 +22,20 @@ from kvorum.guests.registry import config_file
 from kvorum.operations.migration import differences
 from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.transport.serving import serve_locally
-from kvorum.replication.records import legacy
 from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import NotADiskImage, NoVolume
-from kvorum.storage.images.qcow2_snapshots import is_present_state, table_bytes
+from kvorum.storage.images.qcow2_snapshots import is_present_state
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
-from kvorum.storage.space import Need, reserve_bytes
+from kvorum.storage.snapshot_cost import has_slow_snapshots
+from kvorum.storage.space import Need
 from kvorum.storage.volumes import MEASURED_FROM_BYTES
 from kvorum.store import Store
-
-QUICK_TABLE_BYTES = 512 << 10
-"""A guest may wait for a snapshot of a qcow2 image with tables up to this size. They map 4 GiB."""
 
 
 class StorageVolumes(Volumes):
@@ -133,8 +130,7 @@ class StorageVolumes(Volumes):
     async def roll_back(self, volume: str, name: str) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         with contextlib.suppress(StorageError, OSError, OverflowError, ValueError):  # the rollback says why
-            may_skip = kind.format(id) == "qcow2" and legacy.is_over(self._store)
-            if may_skip and await kind.access(is_present_state, kind.file(id), name):
+            if kind.format(id) == "qcow2" and await kind.access(is_present_state, kind.file(id), name):
                 return
         try:
             await Snapshots.of(kind).check_rollback(id, name)
@@ -184,22 +180,6 @@ class StorageVolumes(Volumes):
         return self._storages.of(VolumeId.parse(volume))
 
 
-async def has_slow_snapshots(storages: Storages, volume: str) -> bool:
-    """Returns whether no guest should wait while a snapshot of a volume is taken or deleted."""
-    with contextlib.suppress(StorageError, OSError):  # the work on the snapshot reports that
-        kind = storages.of(id := VolumeId.parse(volume))
-        if kind.format(id) == "qcow2":
-            return await kind.access(table_bytes, kind.file(id)) > QUICK_TABLE_BYTES
-    return False
-
-
-async def is_short(storages: Storages, volumes: Iterable[str]) -> bool:
-    """Returns whether the storage of one of these volumes is down to twice its reserve."""
-    wanted = {volume.partition(":")[0] for volume in volumes}
-    statuses = await storages.space.look(each.id for each in storages.config().entries if each.id in wanted)
-    return any(status.avail < 2 * reserve_bytes(status) for status in statuses.values())
-
-
 async def conversion_needs(storages: Storages, old: VolumeId, size: int, *, replaces: bool) -> list[Need]:
     """Returns the space for a copy of ``old`` in ``snapshot_format``. A small disk may use the reserve."""
     if size < MEASURED_FROM_BYTES:
@@ -219,6 +199,6 @@ def snapshot_format(kind: StorageKind) -> str:
         if format in capabilities.snapshots:
             return format
     raise ReplicationError(
-        f"storage '{kind.id}' ({kind.type}) does not support restore points, because it has no "
+        f"storage '{kind.id}' ({kind.type}) does not support replicas, because it has no "
         "snapshots; move the disk to a storage that has them, such as dir, btrfs, lvmthin or zfspool"
     ).because(ErrorCode.REPLICATION_UNSUPPORTED, storage=kind.id)

@@ -42,10 +42,10 @@ from kvorum.replication.transfer.reading import Reading
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.reserve import watch_reserve
 from kvorum.replication.transfer.session_host import SessionHost
-from kvorum.replication.transfer.storages import has_slow_snapshots, is_short
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
+from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.store import Store
 from kvorum.store.node_versions import check_peers
 

@@ -31,6 +31,10 @@ class Snapshots(GuestDisks):
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         """Returns the names of a volume's snapshots. This works even while the volume is in use."""
 
+    async def newer_in_the_way(self, volume: VolumeId, name: str) -> list[str]:
+        """Returns the snapshots that must be deleted before a rollback to ``name``, the oldest first."""
+        return []
+
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
         """Check that a volume can be rolled back to a snapshot. Raises ``StorageError`` with the reason."""
         if name not in await self.snapshots(volume):

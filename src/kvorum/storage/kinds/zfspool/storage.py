@@ -220,12 +220,14 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
         except zfs.DatasetExists:
             raise StorageError(f"'{volume}' already has a snapshot '{name}'") from None
 
-    async def check_rollback(self, volume: VolumeId, name: str) -> None:
+    async def newer_in_the_way(self, volume: VolumeId, name: str) -> list[str]:
         snapshots = await asyncio.to_thread(self._snapshots, volume)
         if name not in snapshots:
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
-        newer = snapshots[snapshots.index(name) + 1 :]
-        steps = []
+        return list(snapshots[snapshots.index(name) + 1 :])
+
+    async def check_rollback(self, volume: VolumeId, name: str) -> None:
+        newer, steps = await self.newer_in_the_way(volume, name), []
         if own := [each for each in newer if not foreign.is_foreign(each)]:
             steps.append(f"delete these first: {', '.join(own)}")
         if others := [each for each in newer if foreign.is_foreign(each)]:

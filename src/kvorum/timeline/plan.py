@@ -1,0 +1,329 @@
+"""Plans how a guest goes back to an entry of its timeline, and says what that does. Does no I/O.
+
+The page and the command show this plan, and the server carries it out. So nothing else chooses the operation
+or names a loss.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Literal
+
+import msgspec
+
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.plain_text import listed
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
+from kvorum.storage.prune import is_of_container
+from kvorum.timeline.model import Entry, Place, Timeline
+
+Way = Literal["snapshot", "replica", "switch", "backup"]
+"""A rollback in the guest's own disks, one from its job's target, a switch to other disks, or a restore."""
+
+
+class Code(StrEnum):
+    """What a plan can say."""
+
+    KEPT_AS_SNAPSHOT = "kept-as-snapshot"
+    KEPT_AS_REPLICA = "kept-as-replica"
+    KEPT_ON_NODE = "kept-on-node"
+    SAME_SETTINGS = "same-settings"
+    MOVES = "moves"
+    IN_SYNC = "in-sync"
+    OUTDATED = "outdated"
+    CREATED = "created"
+    FORMER_STORAGES = "former-storages"
+    READ_FROM = "read-from"
+    LEFT_OUT = "left-out"
+    DETACHED = "detached"
+    UNCHANGED = "unchanged"
+    SHUT_DOWN = "shut-down"
+    STOPPED = "stopped"
+    RESUMES = "resumes"
+
+    NOT_WANTED = "not-wanted"
+    NO_SPACE = "no-space"
+    NO_SNAPSHOTS = "no-snapshots"
+    NO_SNAPSHOTS_NOW = "no-snapshots-now"
+    ONLY_NEWEST = "only-newest"
+    TOO_MANY = "too-many"
+    DAMAGED = "damaged"
+    OLD_NODE = "old-node"
+    SNAPSHOTS = "snapshots"
+    SOME_SNAPSHOTS = "some-snapshots"
+    OVERWRITTEN = "overwritten"
+    LACKS = "lacks"
+    FIREWALL = "firewall"
+
+
+_LOST = "All later changes are lost"
+_SENTENCES = {
+    Code.KEPT_AS_SNAPSHOT: "Its present state is kept for a day as a snapshot, so you can undo this.",
+    Code.KEPT_AS_REPLICA: "Its present disks are kept for a day as a replica, so you can undo this.",
+    Code.KEPT_ON_NODE: "Its present disks stay on {names} until you delete them.",
+    Code.SAME_SETTINGS: "Its settings stay as they are.",
+    Code.MOVES: "It will be on {names}.",
+    Code.IN_SYNC: "The replica is in sync, so it has every write that the guest has flushed.",
+    Code.OUTDATED: "The replica is from before a failover, a restore or a change of disks.",
+    Code.CREATED: "It is created again on {names}.",
+    Code.FORMER_STORAGES: "Its disks go to the storages that they had then, unless you add --storage.",
+    Code.READ_FROM: "It is restored from {names}; --place chooses another of the backup's places.",
+    Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
+    Code.DETACHED: "The snapshot lacks {names}: that data stays as an unused disk.",
+    Code.UNCHANGED: "The data of {names} stays as it is now.",
+    Code.SHUT_DOWN: "It is shut down first.",
+    Code.STOPPED: "It is stopped at once.",
+    Code.RESUMES: "It goes on running from the snapshot's memory.",
+    Code.NOT_WANTED: f"{_LOST}.",
+    Code.NO_SPACE: f"{_LOST}, because there is no space to keep them on {{names}}.",
+    Code.NO_SNAPSHOTS: f"{_LOST}, because the format or the storage of {{names}} has no snapshots.",
+    Code.NO_SNAPSHOTS_NOW: f"{_LOST}, because a template or a hibernated guest can't get a snapshot.",
+    Code.ONLY_NEWEST: f"{_LOST}, because storage {{names}} can only go back to its newest snapshot.",
+    Code.TOO_MANY: f"{_LOST}, because the guest has too many snapshots for one more.",
+    Code.DAMAGED: f"{_LOST}, because a disk is damaged or missing.",
+    Code.OLD_NODE: f"{_LOST}, because {{names}} needs Kvorum 0.6 to keep them.",
+    Code.SNAPSHOTS: "It loses these snapshots: {names}.",
+    Code.SOME_SNAPSHOTS: "It loses the snapshots that the replica lacks.",
+    Code.OVERWRITTEN: "The detached disk {names} goes back too, and its later changes are lost.",
+    Code.LACKS: "It goes on without {names}, which the replica lacks.",
+    Code.FIREWALL: "The backup's firewall rules replace the present ones for good.",
+}
+
+
+class Effect(msgspec.Struct, frozen=True, kw_only=True):
+    """One sentence of a plan. ``names`` are the nodes, storages, disks or snapshots that it names."""
+
+    code: Code
+    names: list[str]
+    text: str
+
+
+def effect(code: Code, names: Iterable[str] = ()) -> Effect:
+    """Returns a plan's sentence."""
+    names = list(names)
+    return Effect(code=code, names=names, text=_SENTENCES[code].format(names=listed(names, 30)))
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """What going back to a state does."""
+
+    state: str
+    time: int
+    """In Unix seconds; 0 if it is unknown."""
+    way: Way
+    type: Literal["qemu", "lxc"] | None = None
+    """The guest's type. It is unknown for a replica whose guest no longer exists."""
+    node: str
+    """The node that carries the plan out, and has the guest afterwards."""
+    loses: list[Effect]
+    """What is lost for good."""
+    effects: list[Effect]
+    """What else happens."""
+    keep: bool | None = None
+    """Whether the present state is kept for a day. It is missing if the caller has no choice."""
+    start: bool | None = None
+    """Whether the guest is started afterwards. It is missing if the guest resumes from saved memory."""
+    confirm_off: list[str]
+    """The nodes on which the guest may still run. Going back needs ``source-is-off`` for them."""
+    digest: str = ""
+    """Stands for this plan in the request that carries it out."""
+
+    def says(self, code: Code) -> bool:
+        """Returns whether the plan has a sentence."""
+        return any(each.code is code for each in (*self.loses, *self.effects))
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """What the caller asks for."""
+
+    state: str
+    place: str | None = None
+    storage: str | None = None
+    keep: bool = True
+    start: bool | None = None
+    source_is_off: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The entry to go back to, with the chosen places, and who does that how."""
+
+    entry: Entry
+    places: Sequence[Place]
+    way: Way
+    node: str
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What the nodes and storages say about the guest."""
+
+    config: GuestConfig | None = None
+    """It is ``None`` for a guest that no longer exists."""
+    runs: bool = False
+    obstacle: Effect | None = None
+    """Why the present state can't be kept."""
+    in_the_way: Sequence[str] = ()
+    """The newer snapshots that the storage needs deleted."""
+    primary: str = ""
+    """For a switch, the node that has the guest's present disks."""
+    to_confirm: Sequence[str] = ()
+    has_firewall: bool = False
+    is_old: bool = False
+    """Whether the node that carries the plan out has Kvorum 0.5."""
+
+
+def target_of(timeline: Timeline, vmid: int, wishes: Wishes) -> Target:
+    """Returns the entry that the caller means. Raises ``KvorumError`` if the guest can't go back to it."""
+    state = wishes.state[:200]
+    named = [each for each in timeline.entries if each.id == state]
+    if not (named := named or [each for each in timeline.entries if each.is_called(state)]):
+        where = " on the nodes and storages that answer" if timeline.unseen else ""
+        raise KvorumError(f"guest {vmid} has no state '{state}'{where}; its timeline lists the ids")
+    placed = [each for each in named if _chosen_places(each, wishes)]
+    if len(placed) != 1:
+        names = listed(sorted(place.name for each in placed or named for place in each.places))
+        problem = "is in several places; choose one of" if placed else f"is not on '{wishes.place}', only on"
+        raise ParameterError({"place": f"'{state}' {problem} {names}"})
+    (entry,) = placed
+    if "go-back" not in entry.actions:
+        raise KvorumError(f"guest {vmid} can't go back to '{entry.id}': {_obstacle(entry)}")
+    if wishes.storage and entry.kind != "backup":
+        raise ParameterError({"storage": f"'{entry.id}' stays on its storages; leave out --storage"})
+    places = _chosen_places(entry, wishes)
+    if entry.copy and not entry.in_place:
+        return Target(entry, places, "switch", places[0].node)
+    way: Way = "snapshot" if entry.snapshot else "replica" if entry.copy else "backup"
+    return Target(entry, places, way, timeline.node or places[0].node)
+
+
+def _chosen_places(entry: Entry, wishes: Wishes) -> list[Place]:
+    places = [each for each in entry.places if each.volid == wishes.state] or entry.places
+    return [each for each in places if wishes.place in (None, each.name, *each.name.split("/"))]
+
+
+def _obstacle(entry: Entry) -> str:
+    if entry.snapshot:
+        return "a template can only be cloned" if "clone" in entry.actions else "it is incomplete"
+    return "it is of an earlier guest with this id; clone it instead" if entry.earlier else "it is in sync"
+
+
+def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) -> Plan:
+    """Returns the plan."""
+    entry, way = target.entry, target.way
+    start = facts.runs or wishes.source_is_off or bool(facts.to_confirm)
+    start = start if wishes.start is None else wishes.start
+    has_choice = facts.config is not None and way != "switch" and facts.obstacle is None
+    has_choice = has_choice and not facts.is_old  # 0.5 always saves the disks for a replica
+    keep = wishes.keep if has_choice else None
+    loses, effects = _present_state(way, keep, facts)
+    if way == "snapshot":
+        more = _of_snapshot(entry, facts)
+    elif way == "backup":
+        more = _of_backup(target, wishes, bool(keep), facts)
+    elif way == "switch":
+        more = _of_switch(target, facts)
+    else:
+        more = [], [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, _lacking_disks(entry))]
+    loses, effects = loses + more[0], effects + more[1]
+    if facts.runs:
+        if way == "snapshot":  # HA would not let a guest resume that it has shut down
+            is_stopped = bool(entry.memory) or not (keep or _keeps_settings(entry, facts))
+        else:
+            is_stopped = way == "switch" and bool(timeline.failure) and start
+        effects.append(effect(Code.STOPPED if is_stopped else Code.SHUT_DOWN))
+    if entry.memory:
+        effects.append(effect(Code.RESUMES))
+    plan = Plan(
+        state=entry.id, time=entry.time, way=way, type=timeline.type or _type_of_backup(target),
+        node=target.node, loses=loses, effects=effects, keep=keep, start=None if entry.memory else start,
+        confirm_off=list(facts.to_confirm),
+    )  # fmt: skip
+    # The time of a replica that is in sync is the present, and an unchanged guest's newest one is renewed.
+    lasting = msgspec.json.encode(msgspec.structs.replace(plan, time=entry.time if entry.snapshot else 0))
+    return msgspec.structs.replace(plan, digest=hashlib.sha256(lasting).hexdigest()[:20])
+
+
+_Said = tuple[list[Effect], list[Effect]]
+"""Losses, and other effects."""
+
+
+def _present_state(way: Way, keep: bool | None, facts: Facts) -> _Said:
+    if facts.config is None:
+        return [], []
+    if way == "switch":
+        return [], _naming(Code.KEPT_ON_NODE, [facts.primary] if facts.primary else [])
+    if facts.obstacle is not None:
+        return [facts.obstacle], []
+    if keep is False:
+        return [effect(Code.NOT_WANTED)], []
+    return [], [effect(Code.KEPT_AS_REPLICA if way == "replica" else Code.KEPT_AS_SNAPSHOT)]
+
+
+def _keeps_settings(entry: Entry, facts: Facts) -> bool:
+    """A replica behaves the same wherever it lies, also in the guest's own disks."""
+    return entry.kind == "restore-point" and not facts.is_old
+
+
+def _of_snapshot(entry: Entry, facts: Facts) -> _Said:
+    config = facts.config
+    assert config is not None and entry.snapshot, "a snapshot is part of its guest's configuration"
+    then = {disk.file for disk in tree.snapshot(config, entry.snapshot).disks.values()}
+    attached = {disk.file: key for key, disk in tree.disks(config).items()}
+    added = [key for volume, key in attached.items() if volume not in then]
+    others = [*tree.left_out(config), *tree.bind_mounts(config)]
+    loses = _naming(Code.SNAPSHOTS, facts.in_the_way)
+    if _keeps_settings(entry, facts):
+        return loses, [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, added + others)]
+    # A snapshot of the present state covers only the attached disks.
+    loses += _naming(Code.OVERWRITTEN, [key for key, disk in config.unused.items() if disk.file in then])
+    return loses, _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others)
+
+
+def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Said:
+    loses, effects = list[Effect](), list[Effect]()
+    if facts.config is None:
+        effects.append(effect(Code.CREATED, [target.node]))
+    elif not keep:
+        loses += _naming(Code.SNAPSHOTS, tree.names_of(facts.config))
+    if facts.has_firewall:
+        loses.append(effect(Code.FIREWALL))
+    if not wishes.storage:
+        effects.append(effect(Code.FORMER_STORAGES))
+    effects += _naming(Code.LEFT_OUT, target.entry.detaches or ())
+    if len(target.places) > 1:
+        effects.append(effect(Code.READ_FROM, [target.places[0].name]))
+    return loses, effects
+
+
+def _of_switch(target: Target, facts: Facts) -> _Said:
+    copy = target.entry.copy
+    assert copy is not None
+    if facts.config is None:
+        return [], [effect(Code.CREATED, [target.node])]
+    loses = _naming(Code.LACKS, _lacking_disks(target.entry))
+    if copy["kind"] not in ("replica", "disks"):
+        loses += _naming(Code.SNAPSHOTS, tree.names_of(facts.config))
+    elif "snapshots" in copy.get("lacks", "").split():
+        loses.append(effect(Code.SOME_SNAPSHOTS))
+    remarks = [effect(code) for code in (Code.IN_SYNC, Code.OUTDATED) if copy.get("remark") == code]
+    return loses, [effect(Code.MOVES, [target.node]), *remarks]
+
+
+def _lacking_disks(entry: Entry) -> list[str]:
+    return [key for key in (entry.copy.get("lacks", "") if entry.copy else "").split() if key != "snapshots"]
+
+
+def _naming(code: Code, names: Sequence[str]) -> list[Effect]:
+    return [effect(code, names)] if names else []
+
+
+def _type_of_backup(target: Target) -> Literal["qemu", "lxc"] | None:
+    if (volid := target.places[0].volid) is None:
+        return None
+    return "lxc" if is_of_container(volid) else "qemu"
