@@ -72,11 +72,12 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         {node: 64 + (node == "pve3") for node in world.online},
         Counter(row["target"] for row in world.replication), sorted(world.online - world.ha.agents),
         parse(text), lambda path, privilege: fake_rights.may(world.granted, path, privilege), time.time(),
+        qcow2_storages=frozenset({"local"}),
     )  # fmt: skip
     choices = Choices(
         {part: form[part] == "1" for part in PARTS if part in form}, form.get("target", ""),
         {"schedule": form.get("replica-schedule", "*/5"), "mode": form.get("mode", "async")},
-        retention=form.get("prune-backups", RETENTION),
+        prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", RETENTION),
         prune_existing={"0": False, "1": True}.get(form.get("prune-existing", "")),
     )  # fmt: skip
     return plan([_guest(world, int(vmid), cluster) for vmid in form["vms"].split(",")], cluster, choices)

@@ -93,14 +93,16 @@ def test_a_storage_restores_a_deleted_vm_and_a_running_one_under_a_free_id(
     page.get_by_role("button", name="Restore vzdump").click()
     dialog = page.get_by_role("dialog")
     if not is_deleted:
-        expect(dialog.get_by_role("button", name="Shut down and restore")).to_be_enabled()
+        expect(dialog).to_contain_text("kept for a day as a snapshot")
+        press(page, "Open as a clone")
         dialog.get_by_label("VM ID").fill("101")
         expect(dialog).to_contain_text("Another VM has this ID")
         dialog.get_by_label("VM ID").fill("300")
     dialog.get_by_label("Storage").select_option("shared")
     press(page, "Restore")
     expect(dialog).to_have_count(0)
-    form = {"vmid": "300", "archive": volume, "storage": "shared"} | ({} if is_deleted else {"unique": "1"})
+    form = {"vmid": "300", "archive": volume, "storage": "shared"}
+    form |= {} if is_deleted else {"unique": "1", "onboot": "0"}
     assert last_request(server) == ("POST", "/nodes/pve/qemu", form)
 
 
@@ -113,6 +115,20 @@ def test_a_replication_job_is_changed(page: Page, server: Any) -> None:
     press(page, "Save")
     expect(row(page, "pve2")).to_contain_text("every minute")
     assert server.world.replication == [{"id": "100-0", "target": "pve2", "schedule": "*:*", "points": "3"}]
+
+
+def test_a_replication_job_changes_between_a_number_and_rules(page: Page, server: Any) -> None:
+    server.world.replication.append(job := {"id": "100-0", "target": "pve2", "points": 3})
+    visit(page, "100/replication")
+    expect(row(page, "pve2")).to_contain_text("keeps the last 3")
+    for choice, stored in (("24 hourly", {"prune-points": "keep-hourly=24"}), ("only the newest", {})):
+        page.get_by_role("button", name="Edit replication to pve2").click()
+        page.get_by_label("Replicas to keep").select_option(choice)
+        press(page, "Save")
+        expect(row(page, "pve2").get_by_text(f"keeps {choice}" if stored else "keeps")).to_have_count(
+            len(stored)
+        )
+        assert {key: value for key, value in job.items() if "points" in key} == stored
 
 
 def test_a_storage_is_changed(page: Page, server: Any) -> None:

@@ -44,6 +44,18 @@ def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, serve
     assert last_request(server) == ("POST", "/kvorum/cluster/protect", sent)
 
 
+def test_a_large_qcow2_disk_keeps_fewer_replicas_unless_the_user_chooses(page: Page, server: Any) -> None:
+    details(server).settings["scsi0"] = LOCAL_DISK.replace("8G", "500G")
+    dialog = open_dialog(page)
+    expect(dialog.get_by_label("Replicas to keep")).to_have_value("keep-hourly=3")
+    expect(dialog).to_contain_text("large qcow2 disk (scsi0)")
+    dialog.get_by_label("Replicas to keep").select_option("24 hourly")
+    expect(dialog).not_to_contain_text("large qcow2 disk")
+    press(page, "Protect")
+    expect(dialog.get_by_role("status")).to_contain_text("If pve fails")
+    assert server.world.replication[0]["prune-points"] == "keep-hourly=24"
+
+
 def test_many_guests_are_protected_after_a_question_about_their_backups(page: Page, server: Any) -> None:
     details(server).settings["scsi0"] = f"{LOCAL_DISK},replicate=0"
     old = {"volid": "local:backup/vzdump-qemu-101-2020_01_01-02_00_00.vma", "content": "backup", "size": 1}

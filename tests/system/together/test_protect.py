@@ -13,6 +13,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import protect as printer
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
+from kvorum.core.features import THINNED_POINTS, NodeVersions
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.services import ServiceControl
@@ -83,6 +84,37 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     await nodes.call("DELETE", f"/nodes/n1/storage/shared/content/{_quoted((await backups(nodes))[0])}")
     await nodes.tasks("n1", "imgdel")
     assert await steps(nodes, 100) == ["back-up", "test"]
+
+
+async def test_new_jobs_keep_the_history_of_their_plan(three_nodes: ThreeNodes) -> None:
+    nodes, only_replicas = three_nodes, {"ha": 0, "backup": 0, "target": "n2"}
+    await nodes.create(100, scsi0="local:0.01")
+    await nodes.create(101, scsi0="local:500,format=qcow2")
+    await nodes.create(102, scsi0="local:0.01")
+    plan = await nodes.call("GET", PATH, {"vms": "100,101", **only_replicas})
+    assert "add a replication job to n2, with keep-hourly=24;" in printer.plan(plan, Presentation())
+    task = await nodes.run("POST", PATH, {"vms": "100,101", **only_replicas})
+    assert "VM 101: the job keeps 3 hourly replicas instead of 24" in task.log
+    with pytest.raises(ParameterError, match="prune-points"):
+        await nodes.call("POST", PATH, {"vms": 102, "prune-points": "keep-all=1"})
+    await nodes.run("POST", PATH, {"vms": "100,102", "prune-points": "keep-last=1", **only_replicas})
+    jobs = await nodes.call("GET", "/cluster/replication")
+    assert [job.get("prune-points") for job in jobs] == ["keep-hourly=24", "keep-hourly=3", None]
+
+
+async def test_beside_an_older_node_a_new_job_keeps_only_its_newest_replica(three_nodes: ThreeNodes) -> None:
+    nodes, has = three_nodes, NodeVersions._nodes_lacking
+    nodes.patch.setattr(
+        NodeVersions,
+        "_nodes_lacking",
+        lambda self, feature: self.nodes[-1:] if feature is THINNED_POINTS else has(self, feature),
+    )
+    await nodes.create(100, scsi0="local:0.01")
+    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.6"):
+        await nodes.call("POST", PATH, {"vms": 100, "prune-points": "keep-hourly=24"})
+    task = await nodes.run("POST", PATH, {"vms": 100, "ha": 0, "backup": 0})
+    (job,) = await nodes.call("GET", "/cluster/replication")
+    assert "keeps no earlier replicas" in task.log and "prune-points" not in job and has_replica(nodes, 100)
 
 
 @pytest.mark.parametrize("data_mib", [1, 7])

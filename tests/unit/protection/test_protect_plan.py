@@ -216,3 +216,44 @@ def test_without_a_shared_storage_two_nodes_keep_the_tested_backups_and_both_cou
 def test_what_a_guest_does_not_need_is_set_up_only_on_request() -> None:
     result = planned(guest(waived=("ha", "backup")), wanted={"backup": True})
     assert (result.ha.state, result.backup.state) == ("needless", "chosen")
+
+
+def histories(
+    guests: list[GuestFacts], free_gib: int = 900, choices: Choices | None = None, **facts: Any
+) -> list[tuple[str, list[str]]]:
+    """Returns the rules and the warnings of each guest's new job. Its target n2 has a storage of 1 TiB."""
+    status = StorageStatus(total=1024 * GIB, used=(1024 - free_gib) * GIB, avail=free_gib * GIB)
+    cluster = replace(CLUSTER, statuses={("n2", "local"): status}, **facts)
+    plans = plan(guests, cluster, replace(choices or Choices(), target="n2")).guests
+    return [
+        (each.replica.steps[0].settings.get("prune-points", ""), [w.code for w in each.replica.warnings])
+        for each in plans
+    ]
+
+
+A_DAY, NO_ROOM = ("keep-hourly=24", list[str]()), ("", ["no-room-for-history"])
+
+
+def test_a_day_of_history_gets_only_the_space_that_all_replicas_and_backups_leave() -> None:
+    assert histories([guest()], 24) == [A_DAY]  # 8 GiB twice, and twice the reserve
+    assert histories([guest()], 23) == [NO_ROOM]
+    assert histories([guest()] * 3, 40) == [A_DAY, NO_ROOM, NO_ROOM]
+    sparse = Surveyed(data_bytes=GIB, disk_bytes={"local:100/vm-100-disk-0.qcow2": GIB})
+    assert histories([guest(surveyed=sparse)], 10) == [A_DAY]
+    twins = guest(surveyed=sparse, storages=[replace(LOCAL, nodes=("n1", "n2"))])
+    assert histories([twins], 21) + histories([twins], 22) == [NO_ROOM, A_DAY]
+
+
+def test_only_a_large_disk_whose_replica_is_qcow2_keeps_fewer() -> None:
+    guests = [guest(), guest(f"{DISK}\nscsi1: local:100/vm-100-disk-1.raw,size=200G")]
+    assert histories(guests) == [A_DAY, A_DAY]
+    fewer = ("keep-hourly=3", ["large-qcow2"])
+    assert histories(guests, qcow2_storages=frozenset({"local"})) == [A_DAY, fewer]
+
+
+def test_the_callers_rules_win_and_older_nodes_get_no_option_that_they_lack() -> None:
+    assert histories([guest()], 1, Choices(prune_points="keep-daily=7")) == [("keep-daily=7", [])]
+    assert histories([guest()], choices=Choices(prune_points="keep-last=1")) == [("", [])]
+    assert histories([guest()], thins_points=False) == [("", ["no-history-yet"])]
+    (step,) = planned(guest(jobs=[TO_N2]), prune_points="keep-daily=7").replica.steps
+    assert (step.kind, step.settings) == ("replicate", {"target": "n2"})

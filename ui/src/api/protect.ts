@@ -12,7 +12,8 @@ export type Plan = Answer<typeof PATH>;
 /** The parameters that the user has set. The server proposes the others. */
 export type Choices = Partial<
   Record<"replica" | "ha" | "backup", 0 | 1> &
-    Record<"target" | "mode" | "replica-schedule" | "storage" | "prune-backups" | "prune-existing", string>
+    Record<"target" | "mode" | "replica-schedule" | "prune-points", string> &
+    Record<"storage" | "prune-backups" | "prune-existing", string>
 >;
 
 /** Returns the steps that the guests lack. After a change of the choices, the last plan stays meanwhile. */

@@ -6,6 +6,7 @@ import { useProtectionText } from "../i18n/protection";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { useVerdictText } from "../i18n/verdict";
+import { NEWEST } from "../replication/model";
 import { ModeField } from "../replication/ModeField";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { hrefOf, tabFor } from "../shell/route";
@@ -118,6 +119,8 @@ function ReplicaFields({ guests, plan, choices, onChange }: Props) {
   const [first] = added;
   if (first === undefined) return null;
   const spread = added.length > 1 ? [{ value: "", label: p.spread }] : [];
+  const [history = NEWEST, ...others] = new Set(added.map((job) => job["prune-points"] ?? NEWEST));
+  const best = added.length > 1 ? [{ value: "", label: p.bestHistory }] : [];
   return (
     <>
       <div className="kv-part-fields">
@@ -136,6 +139,13 @@ function ReplicaFields({ guests, plan, choices, onChange }: Props) {
           onChange={(schedule) => onChange({ ...choices, "replica-schedule": schedule })}
         />
       </div>
+      <SelectField
+        id="prune-points"
+        label={t.replication.kept}
+        value={choices["prune-points"] ?? (others.length > 0 ? "" : history)}
+        options={[...best, ...toOptions(t.replication.histories)]}
+        onChange={(rules) => onChange({ ...choices, "prune-points": rules || undefined })}
+      />
       {guests.some(isVm) && (
         <ModeField
           value={choices.mode === "sync" ? "sync" : "async"}

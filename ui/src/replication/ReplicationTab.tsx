@@ -37,7 +37,7 @@ import { useTaskFocus } from "../tasks/focus";
 import { isVm, isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { KeptReplicas } from "./KeptReplicas";
 import { ModeField, type Mode } from "./ModeField";
-import { isOutOfSync, newestPoint, nextId, stateOf, syncText } from "./model";
+import { COUNTED, historyOf, isOutOfSync, NEWEST, newestPoint, nextId, stateOf, syncText } from "./model";
 
 const DEFAULT_SCHEDULE = "*/15";
 const MigrateDialog = laterDialog(async () => (await import("../guest/MigrateDialog")).MigrateDialog);
@@ -126,6 +126,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
                 {scheduleLabels[row.schedule ?? DEFAULT_SCHEDULE] ?? (
                   <span className="kv-mono">{row.schedule}</span>
                 )}
+                <History row={row} />
               </td>
               <JobStateCell row={row} now={now} />
               <td className="kv-acts">
@@ -197,6 +198,16 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
       )}
     </Panel>
   );
+}
+
+/** The earlier replicas that a job keeps. */
+function History({ row }: { row: ReplicationRow }) {
+  const { replication } = useText();
+  const history = historyOf(row);
+  if (history === NEWEST) return null;
+  const labels: Readonly<Partial<Record<string, string>>> = replication.histories;
+  const label = history === COUNTED ? replication.lastOnes(row.points ?? 1) : (labels[history] ?? history);
+  return <div className="kv-quiet">{replication.keeps(label)}</div>;
 }
 
 /** The state of the job, and below it the state of its replica. */
@@ -291,6 +302,8 @@ function JobDialog({
   const needsMigration = mode === "sync" && oldMode !== "sync" && ["running", "paused"].includes(guest.state);
   const [schedule, setSchedule] = useState(job?.schedule ?? DEFAULT_SCHEDULE);
   const [rate, setRate] = useState(String(job?.rate ?? ""));
+  const [history, setHistory] = useState(job ? historyOf(job) : NEWEST);
+  const rules = history === NEWEST || history === COUNTED ? undefined : history;
   const [points, setPoints] = useState(String(job?.points ?? 1));
   const [bootTest, setBootTest] = useState(job?.["boot-test"] ?? "");
   const [verify, setVerify] = useState(job?.verify ?? "");
@@ -304,6 +317,7 @@ function JobDialog({
     "schedule",
     "rate",
     "points",
+    "prune-points",
     "boot-test",
     "trim",
     "verify",
@@ -313,7 +327,8 @@ function JobDialog({
       const settings = {
         schedule,
         rate: rate === "" ? undefined : rate,
-        points: points === "1" ? undefined : points,
+        points: history === COUNTED && points !== "1" ? points : undefined,
+        ...((rules ?? job?.["prune-points"]) && { "prune-points": rules }),
         "boot-test": bootTest || undefined,
         ...((verify || job?.verify) && { verify: verify || undefined }),
         ...((mode === "sync" || job?.trim) && { trim: (mode === "sync" && trim) || undefined }),
@@ -372,14 +387,25 @@ function JobDialog({
         hint={t.replication.scheduleHint}
         error={errors.schedule}
       />
-      <Field
-        id="points"
+      <SelectField
+        id="prune-points"
         label={t.replication.kept}
-        value={points}
-        onChange={setPoints}
-        hint={t.replication.keptHint}
-        error={errors.points}
+        value={history}
+        options={[...toOptions(t.replication.histories), { value: COUNTED, label: t.replication.counted }]}
+        onChange={setHistory}
+        hint={rules && t.replication.historyHint}
+        error={errors["prune-points"]}
       />
+      {history === COUNTED && (
+        <Field
+          id="points"
+          label={t.replication.count}
+          value={points}
+          onChange={setPoints}
+          hint={t.replication.keptHint}
+          error={errors.points}
+        />
+      )}
       {isVm(guest) && (
         <SelectField
           id="boot-test"

@@ -80,3 +80,12 @@ export function nextId(vmid: number, rows: readonly ReplicationRow[]): string {
 export const newestPoint = (
   row: Pick<ReplicationRow, "last_sync" | "replica_time"> | undefined,
 ): number | undefined => [row?.last_sync, row?.replica_time].find(Boolean);
+
+/** The rules of a job without earlier replicas. */
+export const NEWEST = "keep-last=1";
+/** Stands for the option `points`, which counts runs. */
+export const COUNTED = "points";
+
+/** Returns a job's rules of retention, or `COUNTED`. */
+export const historyOf = (job: ReplicationRow): string =>
+  job["prune-points"] ?? ((job.points ?? 1) > 1 ? COUNTED : NEWEST);

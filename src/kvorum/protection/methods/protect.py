@@ -8,6 +8,7 @@ import msgspec
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import ParameterError, check_node
+from kvorum.core.features import THINNED_POINTS
 from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
@@ -30,6 +31,7 @@ from kvorum.interface import (
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmidList
 from kvorum.protection.setup import task
+from kvorum.protection.setup.history import NEWEST
 from kvorum.protection.setup.model import (
     BACKUP_SCHEDULE,
     REPLICA_SCHEDULE,
@@ -42,7 +44,9 @@ from kvorum.protection.setup.model import (
 from kvorum.protection.setup.planning import NODE_PATH, plan_for
 from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.protection.setup.survey import Survey, survey
+from kvorum.replication.methods.job_list import PrunePoints
 from kvorum.storage import Storages, prune
+from kvorum.store.node_versions import need_feature
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.remote import Report, report
 
@@ -76,6 +80,13 @@ class ProtectParameters(Parameters):
     )
     replica_schedule: Schedule = Field(
         REPLICA_SCHEDULE, alias="replica-schedule", description="When new replication jobs run."
+    )
+    prune_points: PrunePoints = Field(
+        None,
+        description=(
+            "The replicas that a new job keeps, by rules such as keep-hourly=24. keep-last=1 keeps only the "
+            "newest. Default: hourly ones for a day if they fit, and fewer of a large qcow2 disk."
+        ),
     )
     rate: float | None = Field(
         None, ge=0.001, description="The speed limit of new replication jobs, in MB/s."
@@ -131,7 +142,7 @@ async def plan(ctx: Context, p: ProtectParameters) -> Plan:
     """Show the steps that would give guests a replica, HA and backups, and the space that the backups need.
     Nothing is changed.
     """
-    return await plan_for(ctx, *_checked(ctx, p))
+    return await plan_for(ctx, *await _checked(ctx, p))
 
 
 @method("POST", _PATH, permission=_AUDIT, protected=True, task=True,
@@ -140,7 +151,7 @@ async def protect(ctx: Context, p: ProtectParameters) -> Work:
     """Give guests what they lack: a complete replica, then HA, then a backup job and a first backup.
     Each step needs the same rights as on its own. After a failure, another call does the rest.
     """
-    vmids, choices = _checked(ctx, p)
+    vmids, choices = await _checked(ctx, p)
     ctx.service(GuestManager).gate.check_quorum()
     planned = await plan_for(ctx, vmids, choices)
     task.check(planned, choices)
@@ -175,7 +186,7 @@ async def stop_step(ctx: Context, p: StepTask) -> None:
     await ctx.service(TaskRunner).stop(p.upid, "the task that protects the guest")
 
 
-def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choices]:
+async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choices]:
     """Returns the guests and the choices of a request. Raises ``KvorumError``."""
     vmids = sorted(set(p.vms))
     if not 0 < len(vmids) <= MAX_GUESTS:
@@ -191,6 +202,8 @@ def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choices]:
         ctx.service(Storages).config().get(p.storage)
     if p.bwlimit is not None:
         ctx.require("/", "Sys.Modify")
+    if p.prune_points not in (None, NEWEST):
+        await need_feature(ctx.store, THINNED_POINTS)
     parts: dict[Part, bool | None] = {"replica": p.replica, "ha": p.ha, "backup": p.backup}
     settings = {"schedule": p.replica_schedule, "mode": p.mode} | ({"rate": f"{p.rate:g}"} if p.rate else {})
     return vmids, Choices(
@@ -198,4 +211,5 @@ def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choices]:
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
         backup_schedule=p.backup_schedule, retention=p.prune_backups, bwlimit_kib_s=p.bwlimit,
         prune_existing=p.prune_existing, tests=p.test, has_twins=p.second_copy,
+        prune_points=p.prune_points or "",
     )  # fmt: skip

@@ -26,7 +26,10 @@ ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
     "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed", "ruled-out",
 ]  # fmt: skip
-WarningCode = Literal["no-majority", "same-storage", "same-node", "unlisted", "target-offline"]
+WarningCode = Literal[
+    "no-majority", "same-storage", "same-node", "unlisted", "target-offline", "no-room-for-history",
+    "large-qcow2", "no-history-yet",
+]  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,8 @@ class Choices:
     target: str = ""
     replica_settings: Mapping[str, str] = field(default_factory=lambda: {"schedule": REPLICA_SCHEDULE})
     """The settings of a new replication job."""
+    prune_points: str = ""
+    """The states that a new replication job keeps. If it is empty, the plan chooses."""
     storage: str = ""
     backup_schedule: str = BACKUP_SCHEDULE
     retention: str = RETENTION

@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+import msgspec
+
 from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
 from kvorum.backup.twins.places import other_node
 from kvorum.backup.vzdump.options import AUTO
@@ -24,6 +26,7 @@ from kvorum.ha.model import sid_of
 from kvorum.ha.outlook import preconditions
 from kvorum.placement.board import Board
 from kvorum.placement.model import Fit, Host, Tenant, Usage
+from kvorum.protection.setup.history import NEWEST, CopiedDisk, Histories, NewReplica, Place
 from kvorum.protection.setup.model import (
     Backup,
     Caution,
@@ -47,6 +50,12 @@ from kvorum.tasks.schedule import next_run
 _BACKUP = {"mode": "snapshot", "compress": "zstd", "notes-template": "{{guestname}}"}
 _ALONE = Obstacle(code="alone", message="this needs a second node")
 _TEMPLATE = Obstacle(code="template", message="a template never runs")
+_NO_HISTORY_YET = Caution(
+    code="no-history-yet",
+    message="the job keeps no earlier replicas, because some nodes lack Kvorum 0.6; "
+    "upgrade them, and then set the job's 'prune-points'",
+    value="0.6",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +86,8 @@ class Surveyed:
     """The other nodes that have the local storage, but don't list its backups."""
     statuses: Mapping[str, StorageStatus | None] = field(default_factory=dict)
     """The space of the local storage on the other nodes."""
+    disk_bytes: Mapping[str, int] = field(default_factory=dict)
+    """The data on each disk, by its volume."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +147,12 @@ class ClusterFacts:
     """The nodes, resources and rules by which HA chooses."""
     is_current: bool = True
     """Whether all nodes know second copies, backups of the settings and the step ``test``."""
+    thins_points: bool = True
+    """Whether all nodes know a replication job's option ``prune-points``."""
+    qcow2_storages: frozenset[str] = frozenset()
+    """The storages whose replicas are qcow2 images."""
+    statuses: Mapping[Place, StorageStatus] = field(default_factory=dict)
+    """The space of each node's storages, as it has last published it."""
 
 
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
@@ -144,7 +161,8 @@ def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) 
     for guest in guests:
         plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), board, choices))
         replicas.update(step.settings["target"] for step in plans[-1].steps() if step.kind == "add-job")
-    return Plan(guests=plans, space=list(_space(guests, plans, choices)))
+    space = list(_space(guests, plans, choices))
+    return Plan(guests=_with_histories(guests, plans, space, cluster, choices), space=space)
 
 
 def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> Storage | None:
@@ -297,6 +315,50 @@ def _replica_steps(
     text = f"add a replication job to {target}"
     add = Step(kind="add-job", text=text, nodes=[guest.node], job=id, settings=settings)
     return [add, _replicate(guest, id, target)]
+
+
+def _with_histories(
+    guests: Sequence[GuestFacts],
+    plans: Sequence[GuestPlan],
+    space: Sequence[Space],
+    cluster: ClusterFacts,
+    choices: Choices,
+) -> list[GuestPlan]:
+    """Returns the plans in which each new replication job has its rules of retention."""
+    replicas = {
+        index: NewReplica(step.settings["target"], tuple(_copied_disks(guests[index], cluster)))
+        for index, each in enumerate(plans)
+        for step in each.steps()
+        if step.kind == "add-job"
+    }
+    backups = Counter({(each.node, each.storage): each.need for each in space if each.node})
+    histories, result = Histories(cluster.statuses, replicas.values(), backups), list(plans)
+    for index, replica in replicas.items():
+        if choices.prune_points:
+            result[index] = _keeping(plans[index], choices.prune_points, [])
+        elif cluster.thins_points:
+            result[index] = _keeping(plans[index], *histories.choose(replica))
+        else:
+            result[index] = _keeping(plans[index], NEWEST, [_NO_HISTORY_YET])
+    return result
+
+
+def _copied_disks(guest: GuestFacts, cluster: ClusterFacts) -> Iterator[CopiedDisk]:
+    for key, storage in _copied(guest).items():
+        disk = guest.local_disks[key]
+        size = disk.size_bytes or 0
+        data = guest.surveyed.disk_bytes.get(str(disk.volume), size)
+        yield CopiedDisk(key, storage, size, data, storage in cluster.qcow2_storages)
+
+
+def _keeping(guest: GuestPlan, rules: str, cautions: Sequence[Caution]) -> GuestPlan:
+    add, *others = guest.replica.steps
+    if rules != NEWEST:  # a job's default, which needs no option that older nodes lack
+        settings = {**add.settings, "prune-points": rules}
+        add = msgspec.structs.replace(add, text=f"{add.text}, with {rules}", settings=settings)
+    warnings = [*guest.replica.warnings, *cautions]
+    replica = msgspec.structs.replace(guest.replica, steps=[add, *others], warnings=warnings)
+    return msgspec.structs.replace(guest, replica=replica)
 
 
 def _replicate(guest: GuestFacts, job: str, target: str) -> Step:

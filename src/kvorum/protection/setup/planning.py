@@ -16,7 +16,7 @@ from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.features import NODE_RECORD_KEY, SECOND_COPIES
+from kvorum.core.features import NODE_RECORD_KEY, SECOND_COPIES, THINNED_POINTS
 from kvorum.core.sections import Section
 from kvorum.guests import waivers
 from kvorum.guests.configs import parse_config
@@ -43,6 +43,7 @@ from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.model import StorageStatus
 from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import node_versions
@@ -147,7 +148,14 @@ def _with_surveys(
         if isinstance(each, Survey) and name in each.storages
     }
     surveyed = Surveyed(
-        vmid in own.running, data_bytes, found.status, found.error, backups, unlisted, statuses
+        vmid in own.running,
+        data_bytes,
+        found.status,
+        found.error,
+        backups,
+        unlisted,
+        statuses,
+        own.disk_bytes,
     )
     return replace(guest, surveyed=surveyed)
 
@@ -181,6 +189,17 @@ class _Reader:
             replicas=Counter(job.target for job in replication.jobs(store).values()),
             without_ha=nodes_without_ha(store), backup_jobs=working, may=ctx.rights(), now=time.time(),
             is_current=node_versions(store).all_have(SECOND_COPIES),
+            thins_points=node_versions(store).all_have(THINNED_POINTS),
+            qcow2_storages=frozenset(
+                entry.id for entry in self._entries if self._replica_format(entry.id) == "qcow2"
+            ),
+            statuses={
+                (node, each.storage): StorageStatus(
+                    total=each.maxdisk, used=each.disk, avail=each.maxdisk - each.disk
+                )
+                for node, records in self._published.items()
+                for each in records
+            },
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
             self.cluster = replace(self.cluster, ha=ctx.service(Prospects).facts())
@@ -203,7 +222,7 @@ class _Reader:
             without_snapshots=frozenset(
                 disk.volume.storage
                 for disk in disks.values()
-                if disk.volume is not None and not self._has_snapshots(disk.volume.storage)
+                if disk.volume is not None and not self._replica_format(disk.volume.storage)
             ),
             jobs=jobs,
             has_replica=any(replica is not None and replica.usable for replica in replicas),
@@ -222,12 +241,12 @@ class _Reader:
         refusals = rehearse(verdict.config, self._fits.cluster().offer(node))
         return replace(verdict, obstacles=verdict.obstacles or tuple(refusals))
 
-    def _has_snapshots(self, storage: str) -> bool:
+    def _replica_format(self, storage: str) -> str:
+        """Returns "" for a storage without snapshots."""
         try:
-            snapshot_format(self._storages.open(self._storages.config().get(storage)))
+            return snapshot_format(self._storages.open(self._storages.config().get(storage)))
         except KvorumError:
-            return False
-        return True
+            return ""
 
     def _lacks_storage(self, job: Section, node: str) -> bool:
         if "storage" not in job.options or "script" in job.options:  # a script may enable the storage

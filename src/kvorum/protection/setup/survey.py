@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -35,6 +35,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     data_bytes: dict[str, int] = {}
     """The data that a backup of each of the node's guests would read, by the guest's id."""
     storages: dict[str, StorageSurvey] = {}
+    disk_bytes: dict[str, int] = {}
+    """The data on each disk of the node's guests, by its volume."""
 
 
 async def survey(ctx: Context, vmids: Collection[int], storages: Collection[str]) -> Survey:
@@ -42,13 +44,19 @@ async def survey(ctx: Context, vmids: Collection[int], storages: Collection[str]
     manager = ctx.service(GuestManager)
     own = [vmid for vmid in vmids if manager.registry.owner(vmid) == ctx.store.node]
     answers = await asyncio.gather(*(_storage(ctx, name, vmids) for name in storages))
+    configs = [manager.registry.config(vmid) for vmid in own]
+    disk_bytes = await _disk_bytes(ctx, configs)
     return Survey(
         running=[vmid for vmid in own if manager.running(vmid) is not None],
-        data_bytes=await _data_bytes(ctx, [manager.registry.config(vmid) for vmid in own])
-        if storages
-        else {},
+        data_bytes={str(config.vmid): _backed_up_bytes(config, disk_bytes) for config in configs},
         storages=dict(zip(storages, answers, strict=True)),
+        disk_bytes=disk_bytes,
     )
+
+
+def _backed_up_bytes(config: GuestConfig, disk_bytes: Mapping[str, int]) -> int:
+    disks = (disk for key, disk in config.disks.items() if key not in config.left_out_of_backups)
+    return sum(disk_bytes.get(str(disk.volume), 0) for disk in disks)
 
 
 async def _storage(ctx: Context, name: str, vmids: Collection[int]) -> StorageSurvey:
@@ -74,17 +82,17 @@ async def _storage(ctx: Context, name: str, vmids: Collection[int]) -> StorageSu
     return StorageSurvey(status=state.status, backups=backups)
 
 
-async def _data_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[str, int]:
+async def _disk_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[str, int]:
     """A disk counts with its full size, unless its storage tells the caller how much of it is in use."""
     disks = [
-        (config.vmid, disk.volume, disk.size_bytes or 0)
+        (disk.volume, disk.size_bytes or 0)
         for config in configs
-        for key, disk in config.disks.items()
-        if disk.volume is not None and not disk.is_cdrom and key not in config.left_out_of_backups
+        for disk in config.disks.values()
+        if disk.volume is not None and not disk.is_cdrom
     ]
     used: dict[str, int] = {}
     linked: set[str] = set()
-    for name in {volume.storage for _, volume, _ in disks}:
+    for name in {volume.storage for volume, _ in disks}:
         if is_visible(ctx, name):
             with contextlib.suppress(KvorumError):
                 only = _only([config.vmid for config in configs])
@@ -93,13 +101,10 @@ async def _data_bytes(ctx: Context, configs: Collection[GuestConfig]) -> dict[st
                 linked |= {each.volid for each in volumes if each.parent}
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(MEASURE_S):
-            for _, volume, size in disks:
+            for volume, size in disks:
                 if str(volume) in linked:  # the storage's list leaves out the data in its base
                     used[str(volume)] = await ctx.service(Storages).volumes.data_bytes(volume, size)
-    sums = {str(config.vmid): 0 for config in configs}
-    for vmid, volume, size in disks:
-        sums[str(vmid)] += min(size, used.get(str(volume)) or size)
-    return sums
+    return {str(volume): min(size, used.get(str(volume)) or size) for volume, size in disks}
 
 
 def is_visible(ctx: Context, storage: str) -> bool:

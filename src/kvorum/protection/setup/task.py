@@ -22,6 +22,7 @@ from kvorum.ha.status.reports import CRM, LRM
 from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of, plain
 from kvorum.protection import wording
 from kvorum.protection.methods.verdicts import VerdictRow
+from kvorum.protection.setup.history import NEWEST
 from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old, verdicts_of
 from kvorum.protection.setup.steps import Taken
@@ -136,7 +137,8 @@ class Protecting:
                     log.warn(f"{start}: {reason}; '--{name} 1' sets it up anyway")
                 elif part.state == "broken" and not guest.steps():  # a step of another part may mend it
                     log.warn(f"{start} that works now; 'pvecm protection {guest.vmid}' says why")
-                cautions.update(each.message for each in part.warnings if part.state == "chosen")
+                about = f"{guest.label}: " if name == "replica" else ""  # these differ from guest to guest
+                cautions.update(about + each.message for each in part.warnings if part.state == "chosen")
             if not guest.steps():
                 log.line(f"{guest.label}: nothing to do")
         for message in cautions:
@@ -170,11 +172,12 @@ class Protecting:
         return [step for step in steps if step.kind == "test"]
 
     async def _steps_now(self, guest: GuestPlan, part: Part) -> list[Step]:
-        """Returns the steps that a part still needs, with the target and the storage of the first plan."""
+        """Returns the steps that a part still needs, with the first plan's target, storage and rules."""
         settings = {key: value for step in guest.steps() for key, value in step.settings.items()}
         choices = replace(
             self._choices, wanted={name: name == part for name in PARTS},
             target=settings.get("target", ""), storage=settings.get("storage", ""),
+            prune_points=settings.get("prune-points", NEWEST),
         )  # fmt: skip
         plan = await plan_for(self._ctx, [guest.vmid], choices)
         check(plan, choices)
