@@ -251,8 +251,6 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{api}/cluster/replication/{{id}}", fake_replication.change)
     app.router.add_delete(f"{api}/cluster/replication/{{id}}", fake_replication.remove)
     app.router.add_post(f"{api}/nodes/{{node}}/replication/{{id}}/schedule_now", fake_replication.run)
-    kvorum_node = f"{api}/kvorum/nodes/{{node}}"
-    app.router.add_post(f"{kvorum_node}/replication/{{id}}/{{kind:rollback}}", fake_replication.begin)
     app.router.add_post(f"{api}/kvorum/copies/{{vmid}}/{{kind:clone|recover}}", fake_replication.begin)
     app.router.add_delete(f"{api}/kvorum/copies/{{vmid}}", fake_replication.delete_copy)
     fake_timeline.add_routes(app, api)
@@ -273,7 +271,7 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{guest}/resize", fake_vms.grow_disk)
     app.router.add_put(f"{guest}/snapshot/{{name}}/config", fake_vms.describe_snapshot)
     app.router.add_delete(guest, fake_vms.destroy_guest)
-    app.router.add_delete(f"{guest}/snapshot/{{name}}", fake_vms.roll_back_or_delete)
+    app.router.add_delete(f"{guest}/snapshot/{{name}}", fake_vms.delete_snapshot)
     for path, handler in (
         (f"{guest}/config", fake_vms.set_guest_config),
         (f"{guest}/move_disk", fake_vms.move_disk),
@@ -281,7 +279,6 @@ def application(world: World) -> web.Application:
         (f"{guest}/clone", fake_vms.clone_guest),
         (f"{guest}/template", fake_vms.make_template),
         (f"{guest}/snapshot", fake_vms.take_snapshot),
-        (f"{guest}/snapshot/{{name}}/rollback", fake_vms.roll_back_or_delete),
         (f"{guest}/{{kind:vncproxy|termproxy}}", fake_vms.offer_console),
         (f"{api}/nodes/{{node}}/{{kind:termproxy}}", fake_vms.offer_console),
         ("/api2/spiceconfig/nodes/{node}/qemu/{vmid}/spiceproxy", fake_vms.viewer_file),

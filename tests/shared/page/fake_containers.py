@@ -117,7 +117,6 @@ def add_routes(app: web.Application, api: str) -> None:
         web.put(f"{container}/resize", fake_vms.grow_disk),
         web.get(f"{container}/snapshot", fake_vms.snapshots),
         web.post(f"{container}/snapshot", fake_vms.take_snapshot),
-        web.post(f"{container}/snapshot/{{name}}/rollback", fake_vms.roll_back_or_delete),
         web.post(f"{container}/clone", fake_vms.clone_guest),
         web.post(f"{container}/move_volume", fake_vms.move_disk),
         web.get(f"{container}/migrate", fake_vms.migrate_check),

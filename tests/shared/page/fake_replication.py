@@ -114,7 +114,5 @@ async def begin(request: web.Request) -> web.Response:
     """Starts a task that uses a copy, and ends at once."""
     values = {**await request.post(), **request.match_info}
     vmid = str(values.get("vmid") or values["id"]).partition("-")[0]
-    kind = {"rollback": "replicarollback", "clone": "replicaclone", "recover": "takeover"}[
-        str(values["kind"])
-    ]
+    kind = {"clone": "replicaclone", "recover": "takeover"}[str(values["kind"])]
     return data(request.app[WORLD].begin(str(values["node"]), kind, vmid, ["done"], lambda: None))

@@ -10,11 +10,12 @@ from aiohttp import web
 from fake_world import WORLD, Json, World, answer_with, data
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import Conflict, KvorumError
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.interface.encode import plain
 from kvorum.storage.model import Volume
-from kvorum.timeline import model
+from kvorum.timeline import model, plan
 
 FILES = {"/": [("notes.txt", "f"), ("etc", "d")], "etc": [("<b>hosts", "f"), ("localtime", "l")]}
 
@@ -22,11 +23,38 @@ FILES = {"/": [("notes.txt", "f"), ("etc", "d")], "etc": [("<b>hosts", "f"), ("l
 def add_routes(app: web.Application, api: str) -> None:
     files = f"{api}/kvorum/nodes/{{node}}/file-restore"
     app.router.add_get(f"{api}/kvorum/guests/{{vmid}}/timeline", timeline)
+    app.router.add_route("*", f"{api}/kvorum/guests/{{vmid}}/go-back", go_back)
     app.router.add_get(f"{files}/list", listing)
     app.router.add_post(f"{files}/install", install)
 
 
 async def timeline(request: web.Request) -> web.Response:
+    return data(plain((await _read(request))[0]))
+
+
+async def go_back(request: web.Request) -> web.Response:
+    """Returns the real plan for the world's facts, or begins the task for the plan with a digest."""
+    world, vmid = request.app[WORLD], int(request.match_info["vmid"])
+    given = {key: str(value) for key, value in (request.query or await request.post()).items()}
+    start = given["start"] == "1" if "start" in given else None
+    wishes = plan.Wishes(
+        given["state"], given.get("place"), given.get("storage"), given.get("keep") != "0", start
+    )
+    listed, config = await _read(request)
+    facts = plan.Facts()
+    if listed.node:
+        is_lost = listed.node not in world.online
+        runs = world.guests[vmid]["status"] == "running" and not is_lost
+        facts = plan.Facts(config, runs, primary=listed.node, to_confirm=[listed.node] * is_lost)
+    made = plan.plan_of(listed, plan.target_of(listed, vmid, wishes), wishes, facts)
+    if request.method == "GET":
+        return data(plain(made))
+    if given["digest"] != made.digest:
+        return answer_with(Conflict("the guest has changed since the plan was made"))
+    return data(world.begin(made.node, "qmrollback", vmid, [], lambda: None))
+
+
+async def _read(request: web.Request) -> tuple[model.Timeline, GuestConfig]:
     world, vmid = request.app[WORLD], int(request.match_info["vmid"])
     rows = json.loads((await fake_replication.copies(request)).text or "")["data"]
     guest = world.guests.get(vmid, {})
@@ -36,7 +64,11 @@ async def timeline(request: web.Request) -> web.Response:
     if request.query.get("backups") != "0" and not world.hides_storages:
         entries += model.of_backups(_backups(world, vmid), home, None)
     unseen, parent = model.unseen_nodes(rows, world.online), details.parent if details else None
-    return data(plain(model.Timeline(entries=model.joined(entries), unseen=unseen, parent=parent or None)))
+    listed = model.Timeline(
+        entries=model.joined(entries), unseen=unseen, parent=parent or None, node=home or None,
+        failure=model.failure(rows),
+    )  # fmt: skip
+    return listed, config
 
 
 def _section(row: Json) -> str:

@@ -170,14 +170,10 @@ async def take_snapshot(request: web.Request) -> web.Response:
     return data(begin(guest["node"], "qmsnapshot", vmid, ["saving"], lambda: on_done(name, text, memory)))
 
 
-async def roll_back_or_delete(request: web.Request) -> web.Response:
-    """Rolls back to a snapshot, or deletes it."""
+async def delete_snapshot(request: web.Request) -> web.Response:
+    """Deletes a snapshot."""
     vmid, guest = guest_of(request)
     details, name, world = details_of(request), request.match_info["name"], request.app[WORLD]
-    if request.method == "POST":
-        return data(
-            world.begin(guest["node"], "qmrollback", vmid, [], lambda: setattr(details, "parent", name))
-        )
 
     def deleted() -> None:
         details.snapshots = [row for row in details.snapshots if row["name"] != name]

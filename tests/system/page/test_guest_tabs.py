@@ -353,8 +353,10 @@ class TestBackup:
         assert last_request(server)[1] == "/kvorum/nodes/pve/restore-test"
 
         backup.get_by_role("button", name="Go back").click()
-        expect(page.get_by_role("dialog")).to_contain_text("100 web gets the settings and disks")
-        expect(page.get_by_role("dialog")).to_contain_text("Shut down and restore")
+        expect(page.get_by_role("dialog")).to_contain_text("kept for a day as a snapshot")
+        expect(page.get_by_role("dialog")).to_contain_text("It is shut down first")
+        press(page, "Cancel")
+        act(backup, "Open as a clone")
         page.get_by_label("VM ID").fill("950")
         expect(page.get_by_role("dialog")).to_contain_text("This VM does not change")
         press(page, "Restore")
@@ -395,11 +397,11 @@ class TestBackup:
         visit(page, "100/timeline")
         expect(page.get_by_text("No answer from pve3")).to_be_visible()
         backup = row(page, "local on pve2")
-        backup.get_by_role("button", name="Go back").click()
-        expect(page.get_by_role("dialog")).to_contain_text("If only pve2 has the backup, it sends it to pve")
+        act(backup, "Open as a clone")
         page.get_by_label("VM ID").fill("950")
         expect(page.get_by_role("dialog").get_by_label("Node")).to_have_value("pve2")
         page.get_by_role("dialog").get_by_label("Node").select_option("pve")
+        expect(page.get_by_role("dialog")).to_contain_text("If only pve2 has the backup, it sends it to pve")
         press(page, "Restore")
         expect(page.get_by_role("dialog")).to_have_count(0)
         assert last_request(server)[:2] == ("POST", "/nodes/pve/qemu")
@@ -407,6 +409,7 @@ class TestBackup:
             "vmid": "950",
             "archive": volume,
             "archive-node": "pve2",
+            "onboot": "0",
             "unique": "1",
         }
 
@@ -431,7 +434,11 @@ class TestReplication:
         expect(page.get_by_text("This VM is not replicated.")).to_be_visible()
 
     def test_each_job_shows_the_state_of_its_replica(self, page: Page, server: Any) -> None:
-        lacking = {"replica_state": "unusable", "replica_unusable": "lacks-disk", "error": "no copy of scsi1"}
+        lacking = {
+            "replica_state": "unusable",
+            "replica_unusable": "lacks-disk",
+            "error": "no replica of scsi1",
+        }
         server.world.replication += [
             {"id": "100-0", "target": "pve2", "last_sync": 1_000, "replica_state": "complete"},
             {"id": "100-1", "target": "pve3", "last_sync": 1_000, **lacking},

@@ -81,7 +81,7 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
     assert (nodes.read(100), nodes.read(101)) == (100, 101)
     cluster.run(nodes["n3"].boot())
     visit(root, "101/timeline")
-    last_state = root.get_by_role("region", name="Timeline").get_by_role("row", name="Before a failover")
+    last_state = root.get_by_role("region", name="Timeline").get_by_role("row", name="Left by a failover")
     act(last_state, "Open as a clone")
     press(root, "Clone")
     cluster.run(until(lambda: nodes.runs_on(102) == "n3"))
@@ -150,7 +150,7 @@ def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(
     expect(dialog.get_by_label("Storage")).to_have_value("shared")
     press(root, "Cancel")
     root.get_by_role("row", name="local on n3").get_by_role("button", name="Go back").click()
-    press(root, "Restore")
+    press(root, "Go back")
     expect(dialog).to_have_count(0, timeout=LONG_MS)
     (restore,) = cluster.run(nodes.tasks("n1", "qmrestore"))
     assert restore.succeeded and disk() != before and disk().read_bytes().startswith(data), restore.log

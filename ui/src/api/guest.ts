@@ -196,10 +196,6 @@ export async function takeSnapshot(guest: GuestPlace, options: Settings): Promis
   return startTask("POST", `${guestPath(guest)}/snapshot`, options);
 }
 
-export async function rollBack(guest: GuestPlace, name: string, start: boolean): Promise<string> {
-  return startTask("POST", `${snapshotPath(guest, name)}/rollback`, { start: start ? 1 : undefined });
-}
-
 export async function deleteSnapshot(guest: GuestPlace, name: string): Promise<string> {
   return startTask("DELETE", snapshotPath(guest, name));
 }

@@ -61,26 +61,9 @@ export const useRemovedGuests = () =>
 
 // Each of the following requests returns its task's UPID.
 
-/** Starts a guest from a copy. `areOff` confirms that the lost nodes are off. */
-export const recoverFrom = (
-  vmid: number,
-  { node, copy }: Pick<CopyRow, "node" | "copy">,
-  areOff: boolean,
-  runs = false,
-): Promise<string> =>
-  callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, {
-    node,
-    copy,
-    "source-is-off": areOff ? 1 : 0,
-    shutdown: runs ? 1 : undefined,
-  });
-
-/** Rolls the disks of a guest on `node` back to a restore point of the job `id`. If it `runs`, it restarts. */
-export const rollBackTo = (node: string, id: string, { copy }: CopyRow, runs: boolean): Promise<string> =>
-  call("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, {
-    point: copy,
-    ...(runs ? { shutdown: 1, start: 1 } : {}),
-  });
+/** Starts a guest whose disk has failed from the replica of a job. */
+export const recoverFrom = (vmid: number, node: string, job: string): Promise<string> =>
+  callAndRefresh("POST", `/kvorum/copies/${vmid}/recover`, { node, copy: job, "source-is-off": 0 });
 
 export const cloneCopy = (vmid: number, { node, copy }: CopyRow, newid: string, start: boolean) =>
   call("POST", `/kvorum/copies/${vmid}/clone`, { node, copy, newid, start: start ? 1 : 0 });

@@ -1,6 +1,6 @@
-/** Reads a guest's timeline. */
+/** Reads a guest's timeline, and goes back in it. */
 
-import { useQuery } from "@tanstack/react-query";
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Answer, Item } from "./answers";
 import { call } from "./client";
 import { useLive } from "./live";
@@ -10,6 +10,38 @@ const BACKUPS_POLL_MS = 15_000;
 export type Timeline = Answer<"/kvorum/guests/{}/timeline">;
 export type Entry = Item<Timeline["entries"]>;
 export type Place = Item<Entry["places"]>;
+export type Plan = Answer<"/kvorum/guests/{}/go-back">;
+export type Effect = Item<Plan["effects"]>;
+
+/** What the user asks of going back. The server decides whatever is left out. */
+export interface Wishes {
+  /** An entry's id, or a backup's volume. */
+  state: string;
+  place?: string;
+  storage?: string | undefined;
+  keep?: 0 | 1;
+  start?: 0 | 1;
+}
+
+/** Returns the server's plan. It is never renewed unasked, so the user accepts what was on the screen. */
+export const usePlan = (vmid: number, wishes: Wishes) =>
+  useQuery({
+    queryKey: ["way back", vmid, wishes],
+    queryFn: () => call("GET", `/kvorum/guests/${vmid}/go-back`, { ...wishes }),
+    placeholderData: keepPreviousData,
+    gcTime: 0,
+    retry: false,
+    refetchOnWindowFocus: false,
+    refetchOnReconnect: false,
+  });
+
+/** Carries out the plan with this digest, and returns the task's UPID. `areOff` confirms `confirm_off`. */
+export const goBack = (vmid: number, wishes: Wishes, digest: string, areOff: boolean): Promise<string> =>
+  call("POST", `/kvorum/guests/${vmid}/go-back`, {
+    ...wishes,
+    digest,
+    "source-is-off": areOff ? 1 : undefined,
+  });
 
 /**
  * Returns a guest's timeline. `isWhole` is false while the backups are missing.

@@ -1,24 +1,24 @@
-/** Restores a backup: over its guest, as a guest that no longer exists, or as a copy with another id. */
+/** Restores a backup as a guest that no longer exists, or with another id. Its own guest goes back to it. */
 
 import { useEffect, useState } from "react";
+import { Button } from "@patternfly/react-core";
 import type { BackupRow } from "../api/backup";
-import { createGuest, nextId, useSnapshots } from "../api/guest";
+import { createGuest, nextId } from "../api/guest";
 import type { GuestType } from "../api/paths";
 import { useResources } from "../api/live";
 import { StorageField } from "../hardware/drives";
+import { useGoBackText } from "../i18n/goBack";
 import { useLanguage, WordsFor } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
-import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
+import { GoBackDialog } from "../timeline/GoBackDialog";
 import { labelOf, type Guest } from "../tree/model";
 
 interface Props {
-  row: Pick<BackupRow, "node" | "volid" | "vmid" | "ctime" | "earlier"> & {
-    detaches?: readonly string[] | undefined;
-  };
+  row: Pick<BackupRow, "node" | "volid" | "vmid" | "ctime" | "earlier">;
   /** Whether to propose a free id. */
   asClone?: boolean;
   /** All guests of the cluster. */
@@ -28,9 +28,21 @@ interface Props {
 
 export function RestoreDialog(props: Props) {
   const type = /:backup\/(vzdump-lxc-|ct\/)/.test(props.row.volid) ? "lxc" : "qemu";
+  const { row, guests, onClose } = props;
+  const { clone } = useGoBackText();
+  const [asClone, setAsClone] = useState(props.asClone ?? false);
+  const [own] = useState(guests.find((guest) => guest.vmid === row.vmid && guest.type === type));
+  if (own && !row.earlier && !asClone) {
+    const more = (
+      <Button variant="secondary" onClick={() => setAsClone(true)}>
+        {clone}
+      </Button>
+    );
+    return <GoBackDialog {...{ more, onClose }} vmid={own.vmid} guest={own} wishes={{ state: row.volid }} />;
+  }
   return (
     <WordsFor type={type}>
-      <Restore {...props} type={type} />
+      <Restore {...props} asClone={asClone} type={type} />
     </WordsFor>
   );
 }
@@ -57,16 +69,15 @@ function Restore({ row, guests, type, asClone = false, onClose }: Props & { type
     if (needsNewId) void nextId().then((id) => setVmid((typed) => typed || id));
   }, [needsNewId]);
   const existing = guests.find((guest) => String(guest.vmid) === vmid);
-  const replaced = existing === original ? existing : undefined;
+  const replaced = existing === original && isOfAnother ? existing : undefined;
   const node = replaced?.node ?? chosenNode;
   const isRunning = replaced?.state === "running" || replaced?.state === "paused";
   const start = startChoice ?? isRunning;
   const isTaken = existing !== undefined && replaced === undefined;
   // A deleted VM comes back as itself, with its MAC addresses.
   const returns = existing === undefined && vmid === String(row.vmid);
-  const needsTypedId = replaced !== undefined && isOfAnother;
   const needsStorage = type === "lxc" && (original === undefined || isOfAnother);
-  const isConfirmed = !needsTypedId || typedId === vmid;
+  const isConfirmed = !replaced || typedId === vmid;
   const submit = () =>
     attempt(async () => {
       const identity = replaced
@@ -107,16 +118,14 @@ function Restore({ row, guests, type, asClone = false, onClose }: Props & { type
       />
       <p>
         {replaced
-          ? (needsTypedId ? t.backup.replaces : t.backup.overwrites)(labelOf(replaced))
+          ? t.backup.replaces(labelOf(replaced))
           : returns
             ? t.backup.returns(node)
             : original
               ? t.backup.beside
               : t.backup.copy}
       </p>
-      {replaced && <LostSnapshots guest={replaced} />}
-      {replaced && row.detaches && <p>{t.backup.detaches(row.detaches.join(", "))}</p>}
-      {needsTypedId && (
+      {replaced && (
         <Field
           id="typed"
           label={t.guest.typeId(replaced.vmid)}
@@ -149,10 +158,4 @@ function Restore({ row, guests, type, asClone = false, onClose }: Props & { type
       <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />
     </Dialog>
   );
-}
-
-function LostSnapshots({ guest }: { guest: Guest }) {
-  const { t } = useLanguage();
-  const count = (useSnapshots(guest).data ?? []).filter(({ name }) => name !== CURRENT).length;
-  return count > 0 && <p>{t.backup.losesSnapshots(count)}</p>;
 }

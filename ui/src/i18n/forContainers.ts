@@ -27,8 +27,6 @@ export const enForContainers: Rewording<Dictionary> = {
   backup: {
     vmid: "ID",
     vmidHint: "With another ID, a new container is created.",
-    overwrites: (name) =>
-      `${name} gets the settings and files of the backup. Data written since then is lost.`,
     beside: "A new container is created, with new MAC addresses. This container does not change.",
     returns: (node) => `The container is created on ${node}, with its former MAC addresses.`,
     copy: "A new container is created, with new MAC addresses.",
@@ -51,20 +49,17 @@ export const enForContainers: Rewording<Dictionary> = {
   snapshots: {
     formats: (volumes) =>
       `${volumes}: this format does not support snapshots. Convert it first, while the container is off.`,
-    rollbackText:
-      "The volumes and settings of the container return to this state. All later changes are lost.",
-    start: "Start the container afterwards",
     deleteText: "The container does not change. You can no longer go back to this snapshot.",
   },
   replication: {
-    none: "This container is not replicated. Add a job to keep a recent copy of its volumes on another node.",
+    none: "This container is not replicated. Add a job to keep a recent replica of its volumes on another node.",
     noTarget: "There is no other node without a replica of this container.",
     unusable: {
       "other-guest": "The replica belongs to an earlier guest with this ID.",
       "no-disks": "The container has no volume to replicate.",
     },
     keptHint: "You can roll the container back to each of them.",
-    removeText: "This also deletes the copy on the target node. The container does not change.",
+    removeText: "This also deletes the job's replicas on the target node. The container does not change.",
   },
   ha: {
     enableText: "Once HA runs a guest on a node, that node restarts by itself whenever it loses quorum.",
@@ -110,8 +105,6 @@ export const deForContainers: Rewording<Dictionary> = {
   backup: {
     vmid: "ID",
     vmidHint: "Mit einer anderen ID entsteht ein neuer Container.",
-    overwrites: (name) =>
-      `${name} erhält die Einstellungen und Dateien der Sicherung. Neuere Daten gehen verloren.`,
     beside: "Es entsteht ein neuer Container mit neuen MAC-Adressen. Dieser Container bleibt unverändert.",
     returns: (node) => `Der Container wird auf ${node} angelegt, mit seinen bisherigen MAC-Adressen.`,
     copy: "Es entsteht ein neuer Container mit neuen MAC-Adressen.",
@@ -134,21 +127,18 @@ export const deForContainers: Rewording<Dictionary> = {
   snapshots: {
     formats: (volumes) =>
       `${volumes}: Dieses Format unterstützt keine Snapshots. Wandeln Sie es zuerst um. Der Container muss dafür aus sein.`,
-    rollbackText:
-      "Volumes und Einstellungen des Containers bekommen wieder diesen Stand. Alle späteren Änderungen gehen verloren.",
-    start: "Container danach starten",
     deleteText:
       "Der Container ändert sich nicht. Sie können ihn nicht mehr auf diesen Snapshot zurücksetzen.",
   },
   replication: {
-    none: "Dieser Container wird nicht repliziert. Fügen Sie einen Job hinzu, damit ein anderer Knoten eine aktuelle Kopie seiner Volumes hat.",
+    none: "Dieser Container wird nicht repliziert. Fügen Sie einen Job hinzu, damit ein anderer Knoten ein aktuelles Replikat seiner Volumes hat.",
     noTarget: "Es gibt keinen anderen Knoten ohne Replikat dieses Containers.",
     unusable: {
       "other-guest": "Das Replikat gehört zu einem früheren Gast mit dieser ID.",
       "no-disks": "Der Container hat kein Volume, das repliziert wird.",
     },
-    keptHint: "So viele bleiben erhalten. Sie können den Container auf jeden zurücksetzen.",
-    removeText: "Das löscht auch die Kopie auf dem Zielknoten. Der Container ändert sich nicht.",
+    keptHint: "So viele bleiben erhalten. Sie können den Container auf jedes zurücksetzen.",
+    removeText: "Das löscht auch die Replikate des Jobs auf dem Zielknoten. Der Container ändert sich nicht.",
   },
   ha: {
     enableText:

@@ -131,7 +131,7 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         name: t.problems.failOver(node, seconds > 0 ? atMost(seconds, language) : undefined),
         right: [`/vms/${vmid}`, "VM.Replicate"],
         question: { title: t.problems.failOverAsk(vmid, node), text },
-        run: async () => follow(await recoverFrom(vmid, { node, copy: job }, false)),
+        run: async () => follow(await recoverFrom(vmid, node, job)),
       };
     }
     case "tryAgain":

@@ -2,15 +2,46 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
-import { useCopies } from "../api/replication";
+import { useCopies, type CopyRow } from "../api/replication";
 import { useRights } from "../api/rights";
+import { useGoBackText } from "../i18n/goBack";
 import { useProtectionText } from "../i18n/protection";
 import { useLanguage } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
+import { SelectField } from "../shell/fields";
 import { Act } from "../shell/parts";
+import { GoBackDialog } from "../timeline/GoBackDialog";
 import type { Cluster, Guest } from "../tree/model";
-import { RecoverDialog } from "./CopyDialogs";
-import { isUsable, lackingPrivilege } from "./copyModel";
+import { useTimeOf } from "./CopyDialogs";
+import { isUsable, keyOf, lackingPrivilege } from "./copyModel";
+
+interface StartProps {
+  guest: Guest;
+  /** The copies to choose from. */
+  copies: readonly CopyRow[];
+  first: CopyRow;
+  onClose: () => void;
+}
+
+function StartDialog({ guest, copies, first, onClose }: StartProps) {
+  const { origins } = useProtectionText().copies;
+  const { replica } = useGoBackText();
+  const timeOf = useTimeOf();
+  const [chosen, setChosen] = useState<string>();
+  const copy = copies.find((row) => keyOf(row) === chosen) ?? first;
+  const options = copies.map((row) => ({
+    value: keyOf(row),
+    label: `${row.node}, ${timeOf(row)}, ${origins[row.origin ?? "job"]}`,
+  }));
+  const wishes = { state: copy.copy ?? "", place: copy.node, start: 1 } as const;
+  return (
+    <GoBackDialog {...{ guest, wishes, onClose }} vmid={guest.vmid}>
+      {copies.length > 1 && (
+        <SelectField id="copy" label={replica} value={keyOf(copy)} options={options} onChange={setChosen} />
+      )}
+    </GoBackDialog>
+  );
+}
 
 /** The dialog alone, for the banner. It offers the newest copy first. */
 export function RecoveryDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
@@ -18,8 +49,7 @@ export function RecoveryDialog({ guest, onClose }: { guest: Guest; onClose: () =
   const { data, error } = useCopies(guest.vmid);
   const copies = data?.filter(isUsable) ?? [];
   const first = copies[0];
-  if (data && first)
-    return <RecoverDialog {...{ guest, copies, first, onClose }} vmid={guest.vmid} rows={data} />;
+  if (first) return <StartDialog {...{ guest, copies, first, onClose }} />;
   return data === undefined && !error ? null : (
     <Alert isInline variant="warning" title={error?.message ?? p.noCopy} />
   );
@@ -52,16 +82,7 @@ export function Recovery({ guest, cluster }: { guest: Guest; cluster: Cluster })
           onClick={() => setOpen(true)}
         />
       </p>
-      {isOpen && (
-        <RecoverDialog
-          vmid={guest.vmid}
-          guest={guest}
-          rows={data}
-          copies={copies}
-          first={newest}
-          onClose={() => setOpen(false)}
-        />
-      )}
+      {isOpen && <StartDialog guest={guest} copies={copies} first={newest} onClose={() => setOpen(false)} />}
     </Alert>
   );
 }

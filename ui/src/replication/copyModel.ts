@@ -28,19 +28,6 @@ export function lackingPrivilege(
   return needed[action].find((privilege) => !may(privilege));
 }
 
-/** Returns whether one of a VM's disks has failed. A start from a copy then ends the VM, without a shutdown. */
-export const hasFailedDisk = (rows: readonly CopyRow[]): boolean =>
-  rows.some((row) => row.remark === "failed");
-
-/** Returns whether a VM's node answers and has all its disks. */
-export const hasItsDisks = (rows: readonly CopyRow[], node: string): boolean =>
-  rows.some((row) => row.kind === "primary" && row.node === node && !row.lacks) &&
-  !rows.some((row) => row.kind === "unknown" && row.node === node);
-
-/** Returns the nodes on which a VM of `node` might still run. The user must confirm that they are off. */
-export const suspects = (rows: readonly CopyRow[], node: string): string[] =>
-  hasItsDisks(rows, node) ? [] : rows.filter(({ kind }) => kind === "unknown").map((row) => row.node);
-
 /** Returns whether a copy is a replica that has every write of its guest. */
 export const isInSync = (row: CopyRow | undefined): boolean => row?.remark === "in-sync";
 

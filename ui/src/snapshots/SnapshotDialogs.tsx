@@ -1,8 +1,8 @@
-/** The dialogs that take a snapshot, describe one, go back to one and delete one. */
+/** The dialogs that take a snapshot, describe one and delete one. */
 
 import { useState } from "react";
 import { Alert, Button, FormGroup, TextArea } from "@patternfly/react-core";
-import { deleteSnapshot, describeSnapshot, moveDisk, rollBack, takeSnapshot } from "../api/guest";
+import { deleteSnapshot, describeSnapshot, moveDisk, takeSnapshot } from "../api/guest";
 import { useGuestConfig } from "../api/live";
 import type { Entry } from "../api/timeline";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
@@ -157,39 +157,6 @@ export function DescribeDialog({ guest, entry, onClose }: SnapshotProps) {
       onClose={onClose}
     >
       <DescriptionField text={text} onChange={setText} />
-    </Dialog>
-  );
-}
-
-export function RollbackDialog({ guest, entry, onClose }: SnapshotProps) {
-  const t = useText();
-  const name = useName(entry);
-  const { follow } = useTaskFocus();
-  const runs = guest.state === "running" || guest.state === "paused";
-  const [start, setStart] = useState(runs);
-  const gaps = bindMounts(useMountGaps(guest));
-  const { failure, working, attempt } = useAttempt();
-  const submit = () =>
-    attempt(async () => {
-      follow(await rollBack(guest, entry.id, start));
-      onClose();
-    });
-  return (
-    <Dialog
-      title={t.snapshots.does.rollback(name)}
-      attempt={{ failure, working }}
-      submit={t.snapshots.words.rollback}
-      danger
-      onSubmit={() => void submit()}
-      onClose={onClose}
-    >
-      <p>
-        {t.snapshots.rollbackText} {runs && t.snapshots.stops(labelOf(guest))}
-      </p>
-      <MountGaps gaps={gaps} />
-      {!entry.memory && (
-        <CheckField id="start" label={t.snapshots.start} checked={start} onChange={setStart} />
-      )}
     </Dialog>
   );
 }

@@ -1,7 +1,6 @@
 /** Opens the dialog of the operation that an entry's source has for an action. */
 
 import { useState } from "react";
-import { useCopies, type CopyRow } from "../api/replication";
 import { deleteVolume } from "../api/storage";
 import type { Entry } from "../api/timeline";
 import { RestoreDialog } from "../backup/RestoreDialog";
@@ -14,10 +13,10 @@ import * as copies from "../replication/CopyDialogs";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
 import { useAttempt } from "../shell/form";
-import { Loading } from "../shell/Loading";
-import { DeleteDialog, DescribeDialog, RollbackDialog } from "../snapshots/SnapshotDialogs";
+import { DeleteDialog, DescribeDialog } from "../snapshots/SnapshotDialogs";
 import { useTaskFocus } from "../tasks/focus";
-import type { Cluster, Guest } from "../tree/model";
+import { isOffline, type Cluster, type Guest } from "../tree/model";
+import { GoBackDialog } from "./GoBackDialog";
 import { placesText, type Action } from "./model";
 
 export interface Choice {
@@ -36,6 +35,11 @@ export function EntryDialog(props: Props) {
   const { action, entry, vmid, guest, cluster, onClose } = props;
   const { snapshot, copy, time } = entry;
   const { node = "", volid = "" } = entry.places[0] ?? {};
+  if (action === "go-back") {
+    const isLost = guest !== undefined && isOffline(cluster, guest.node);
+    const wishes = isLost ? ({ state: entry.id, start: 1 } as const) : { state: entry.id };
+    return <GoBackDialog {...{ vmid, guest, wishes, onClose }} />;
+  }
   if (action === "files") {
     const state = snapshot ? { snapshot } : { copy: copy?.copy ?? "" };
     const source = volid ? { volume: volid } : { vmid: String(vmid), ...state };
@@ -43,23 +47,16 @@ export function EntryDialog(props: Props) {
   }
   if (snapshot && guest) {
     if (action === "clone") return <CloneDialog guest={guest} from={snapshot} onClose={onClose} />;
-    const Chosen = { "go-back": RollbackDialog, describe: DescribeDialog, delete: DeleteDialog }[action];
+    const Chosen = { describe: DescribeDialog, delete: DeleteDialog }[action];
     return <Chosen {...{ guest, entry, onClose }} />;
   }
   if (copy) {
-    const Chosen =
-      action === "go-back" ? BackToCopy : action === "clone" ? copies.CloneDialog : copies.DeleteDialog;
+    const Chosen = action === "clone" ? copies.CloneDialog : copies.DeleteDialog;
     return <Chosen {...props} copy={copy} />;
   }
   if (action === "delete") return <DeleteBackup {...props} />;
-  const row = { node, volid, vmid, ctime: time, earlier: entry.earlier ?? 0, detaches: entry.detaches };
-  return <RestoreDialog row={row} guests={cluster.guests} asClone={action === "clone"} onClose={onClose} />;
-}
-
-function BackToCopy({ vmid, guest, copy, onClose }: Props & { copy: CopyRow }) {
-  const { data, error } = useCopies(vmid);
-  if (!data) return <Loading error={error} />;
-  return <copies.RecoverDialog {...{ vmid, guest, onClose }} rows={data} copies={[copy]} first={copy} />;
+  const row = { node, volid, vmid, ctime: time, earlier: entry.earlier ?? 0 };
+  return <RestoreDialog row={row} guests={cluster.guests} asClone onClose={onClose} />;
 }
 
 /** A backup with twins is deleted only in the places that the user ticks. */

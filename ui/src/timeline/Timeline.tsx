@@ -22,7 +22,7 @@ import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import { isOffline, type Cluster, type Guest } from "../tree/model";
 import { EntryDialog, type Choice } from "./EntryDialog";
-import { branches, lacking, placesText, type Action } from "./model";
+import { branches, isKept, lacking, placesText, type Action } from "./model";
 import "./timeline.css";
 
 interface Props {
@@ -50,10 +50,13 @@ export function Timeline({ caveat, ...props }: Props & { caveat?: string | undef
   if (!timeline) return <Loading error={error} />;
   const { entries, unseen } = timeline;
   const branching = branches(entries);
-  const nameOf = ({ kind, id }: Entry) => (kind === "snapshot" ? `${l.kinds[kind]} ${id}` : l.kinds[kind]);
+  const nameOf = (entry: Entry) => {
+    const word = l.kinds[isKept(entry) ? "last-state" : entry.kind];
+    return entry.kind === "snapshot" ? `${word} ${entry.id}` : word;
+  };
   const timeOf = ({ time }: Entry) => {
     if (!time) return t.unknown;
-    // Today's restore points may be seconds apart.
+    // Today's replicas may be seconds apart.
     const isToday = new Date(time * 1000).toDateString() === new Date(nowMs).toDateString();
     return isToday ? moment(time, language, new Date(nowMs)) : dateAndTime(time, language);
   };
@@ -94,7 +97,7 @@ export function Timeline({ caveat, ...props }: Props & { caveat?: string | undef
                   <div className="kv-quiet kv-timeline-narrow">{line([placeOf(entry), sizeOf(entry)])}</div>
                 </td>
                 <td className="kv-wide">{placeOf(entry)}</td>
-                <td className="kv-wide" title={entry.at_most ? l.atMost : undefined}>
+                <td className="kv-wide kv-timeline-size" title={entry.at_most ? l.atMost : undefined}>
                   {sizeOf(entry)}
                 </td>
                 <Actions name={`${nameOf(entry)}, ${timeOf(entry)}`} actions={actionsOf(entry)} />
@@ -158,9 +161,12 @@ function Details({ entry, more, now }: { entry: Entry; more: Parts; now: number 
   const disks = copy ? missingDisks(copy) : [];
   const quiet = line([
     entry.notes,
+    entry.expires && l.beforeGoingBack(dateAndTime(entry.expires, language)),
+    entry.job !== undefined && l.scheduled,
     entry.memory && t.snapshots.withMemory,
     ...more,
-    copy?.origin && copy.origin !== "job" && c.origins[copy.origin],
+    copy?.origin && !["job", "set-aside"].includes(copy.origin) && c.origins[copy.origin],
+    copy?.origin === "failover" && copy.remark !== "spare" && l.unreplicated,
     copy?.remark &&
       !["neglected", "present", "orphaned"].includes(copy.remark) &&
       (recover.notes[copy.remark] ?? copy.note),

@@ -1,0 +1,109 @@
+/** The words of the dialog that goes back to an earlier state. They load with it. */
+
+import type { Effect } from "../api/timeline";
+import { useLanguage } from "./text";
+
+/** The sentences of the server's plan, by their codes. Each gets the names that it is about. */
+type Sentences = Record<Effect["code"], (names: string) => string>;
+
+const lost = "All later changes are lost";
+const enSentences: Sentences = {
+  "kept-as-snapshot": () => "Its present state is kept for a day as a snapshot, so you can undo this.",
+  "kept-as-replica": () => "Its present disks are kept for a day as a replica, so you can undo this.",
+  "kept-on-node": (node) => `Its present disks stay on ${node} as a kept replica, until you delete them.`,
+  "same-settings": () => "Its settings stay as they are.",
+  moves: (node) => `It will be on ${node}.`,
+  "in-sync": () => "The replica is in sync, so it has every write that the guest has flushed.",
+  outdated: () => "The replica is from before a failover, a restore or a change of disks.",
+  created: (node) => `It is created again on ${node}.`,
+  "former-storages": () => "Its disks go to the storages that they had then.",
+  "read-from": (place) => `It is restored from ${place}.`,
+  "left-out": (keys) => `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
+  detached: (keys) => `The snapshot lacks ${keys}: that data stays as an unused disk.`,
+  unchanged: (keys) => `The data of ${keys} stays as it is now.`,
+  "shut-down": () => "It is shut down first.",
+  stopped: () => "It is stopped at once.",
+  resumes: () => "It goes on running from the snapshot's memory.",
+  "not-wanted": () => `${lost}.`,
+  "no-space": (where) => `${lost}, because there is no space to keep them on ${where}.`,
+  "no-snapshots": (keys) => `${lost}, because the format or the storage of ${keys} has no snapshots.`,
+  "no-snapshots-now": () => `${lost}, because a template or a hibernated guest can't get a snapshot.`,
+  "only-newest": (storage) => `${lost}, because storage ${storage} can only go back to its newest snapshot.`,
+  "too-many": () => `${lost}, because the guest has too many snapshots for one more.`,
+  damaged: () => `${lost}, because a disk is damaged or missing.`,
+  "old-node": (node) => `${lost}, because ${node} needs Kvorum 0.6 to keep them.`,
+  snapshots: (names) => `It loses these snapshots: ${names}.`,
+  "some-snapshots": () => "It loses the snapshots that the replica lacks.",
+  overwritten: (keys) => `The detached disk ${keys} goes back too, and its later changes are lost.`,
+  lacks: (keys) => `It goes on without ${keys}, which the replica lacks.`,
+  firewall: () => "The backup's firewall rules replace the present ones for good.",
+};
+
+const en = {
+  title: (name: string) => `Take ${name} back?`,
+  to: (time: string) => `It goes back to its state of ${time}.`,
+  submit: "Go back",
+  startOn: (node: string) => `Start on ${node}`,
+  clone: "Open as a clone",
+  replica: "Replica",
+  keep: "Keep the present state for a day",
+  start: "Start it afterwards",
+  isOff: (nodes: string, count: number) => `${nodes} ${count === 1 ? "is" : "are"} switched off`,
+  isOffText: "A node that is only cut off may still run the guest. The guest would then run twice.",
+  sentences: enSentences,
+};
+
+const verloren = "Alle späteren Änderungen gehen verloren";
+const de: typeof en = {
+  title: (name) => `${name} zurücksetzen?`,
+  to: (time) => `Der Gast bekommt den Stand vom ${time}.`,
+  submit: "Zurücksetzen",
+  startOn: (node) => `Auf ${node} starten`,
+  clone: "Als Klon öffnen",
+  replica: "Replikat",
+  keep: "Jetzigen Stand einen Tag aufbewahren",
+  start: "Danach starten",
+  isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,
+  isOffText:
+    "Auf einem Knoten, der nur vom Netz getrennt ist, kann der Gast noch laufen. Er liefe dann doppelt.",
+  sentences: {
+    "kept-as-snapshot": () =>
+      "Der jetzige Stand bleibt einen Tag als Snapshot erhalten. Sie können den Schritt also rückgängig machen.",
+    "kept-as-replica": () =>
+      "Die jetzigen Disks bleiben einen Tag als Replikat erhalten. Sie können den Schritt also rückgängig machen.",
+    "kept-on-node": (node) =>
+      `Die jetzigen Disks bleiben als aufbewahrtes Replikat auf ${node}, bis Sie sie löschen.`,
+    "same-settings": () => "Die Einstellungen bleiben, wie sie sind.",
+    moves: (node) => `Der Gast liegt danach auf ${node}.`,
+    "in-sync": () => "Das Replikat ist synchron. Es enthält jeden bestätigten Schreibzugriff.",
+    outdated: () =>
+      "Das Replikat stammt von vor einem Failover, einer Wiederherstellung oder einem Tausch der Disks.",
+    created: (node) => `Der Gast wird auf ${node} neu angelegt.`,
+    "former-storages": () => "Die Disks kommen auf die Storages, auf denen sie damals lagen.",
+    "read-from": (place) => `Die Sicherung wird von ${place} gelesen.`,
+    "left-out": (keys) =>
+      `Sicherungen lassen ${keys} aus. Diese Daten bleiben, müssen aber vielleicht neu angeschlossen werden.`,
+    detached: (keys) => `Dem Snapshot fehlt ${keys}. Diese Daten bleiben als unbenutzte Disk.`,
+    unchanged: (keys) => `Die Daten von ${keys} bleiben, wie sie jetzt sind.`,
+    "shut-down": () => "Der Gast wird vorher heruntergefahren.",
+    stopped: () => "Der Gast wird sofort gestoppt.",
+    resumes: () => "Der Gast läuft mit dem Arbeitsspeicher des Snapshots weiter.",
+    "not-wanted": () => `${verloren}.`,
+    "no-space": (where) => `${verloren}, weil auf ${where} der Platz für sie fehlt.`,
+    "no-snapshots": (keys) => `${verloren}, weil Format oder Storage von ${keys} keine Snapshots erlaubt.`,
+    "no-snapshots-now": () =>
+      `${verloren}, weil Vorlagen und Gäste im Ruhezustand keine Snapshots bekommen können.`,
+    "only-newest": (storage) => `${verloren}, weil Storage ${storage} nur zum neuesten Snapshot zurückkann.`,
+    "too-many": () => `${verloren}, weil der Gast schon zu viele Snapshots hat.`,
+    damaged: () => `${verloren}, weil eine Disk beschädigt ist oder fehlt.`,
+    "old-node": (node) => `${verloren}, weil ${node} sie erst mit Kvorum 0.6 aufbewahren kann.`,
+    snapshots: (names) => `Diese Snapshots gehen verloren: ${names}.`,
+    "some-snapshots": () => "Die Snapshots, die dem Replikat fehlen, gehen verloren.",
+    overwritten: (keys) =>
+      `Auch die abgehängte Disk ${keys} wird zurückgesetzt. Ihre späteren Änderungen gehen verloren.`,
+    lacks: (keys) => `Der Gast läuft ohne ${keys} weiter, denn das fehlt im Replikat.`,
+    firewall: () => "Die Firewall-Regeln der Sicherung ersetzen die jetzigen endgültig.",
+  },
+};
+
+export const useGoBackText = () => ({ en, de })[useLanguage().language];
