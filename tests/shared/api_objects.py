@@ -183,6 +183,17 @@ KINDS = (
         required={"schedule": NEVER},
     ),
     Kind(
+        "/kvorum/snapshot-jobs/auto#",
+        "POST /kvorum/snapshot-jobs",
+        {"id": "auto#", "all": 1},
+        {
+            **_COMMENT,
+            "enabled": (0, 1),
+            "schedule": (NEVER, "2098-1-1"),
+            "prune-snapshots": ("keep-last=2", "keep-daily=1"),
+        },
+    ),
+    Kind(
         "/storage/dir#",
         "POST /storage",
         {"storage": "dir#", "type": "dir", "path": "ROOT/dir#"},

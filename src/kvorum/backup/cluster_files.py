@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE, checks, overdue
 from kvorum.backup.jobs.coverage import selections
 from kvorum.backup.vzdump.options import AUTO
@@ -12,7 +13,7 @@ from kvorum.core.sections import Section
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
 from kvorum.tasks import scheduler
 
-_LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync")
+_LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync", "/kvorum/snapshot-jobs")
 _NODE = NodeOptions(
     ("node",),
     "job '{id}' ran only on node '{node}' and was disabled",
@@ -21,18 +22,19 @@ _NODE = NodeOptions(
 )
 _SECOND_NODE = NodeOptions(
     ("second-node",),
-    "job '{id}' kept its second copies on node '{node}', and now chooses another node",
+    "job '{id}' had its second place on node '{node}', and now chooses another node",
     parse=scheduler.GUARDS.parse,
     orphan=lambda job: scheduler.GUARDS.changed(job, {"second-node": AUTO}),
 )
 
 
 def _remove_from_jobs(text: str, guest: RemovedGuest) -> str:
-    """Remove a purged guest from every backup job that lists it. A job left without guests is deleted."""
+    """Remove a purged guest from every job that lists it. A job left without guests is deleted."""
     if not guest.purge:
         return text
+    types = (JOB_TYPE, snapshot_jobs.JOB_TYPE)
     return change_sections(
-        text, lambda job: _without(job, guest.vmid) if job.type == JOB_TYPE else job, scheduler.GUARDS.parse
+        text, lambda job: _without(job, guest.vmid) if job.type in types else job, scheduler.GUARDS.parse
     )
 
 

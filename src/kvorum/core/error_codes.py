@@ -204,6 +204,7 @@ class ErrorCode(Enum):
     # Warnings. The value 'reason' has English sentences.
     HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"
     HA_REPLICA_PENDING = "Warning: HA waits for the guest's first complete replica.", "vmid"
+    SNAPSHOT_JOB_LEAVES_OUT = "Warning: a snapshot job can't serve the guest.", "vmid"
     SYNC_PENDING = "Warning: the running VM can't come into sync yet.", "vmid"
     SYNC_ENDED = "Warning: the VM has only asynchronous jobs left.", "vmid"
     SYNC_WITHOUT_TRIM = "Warning: the VM's trims free no space while it is in sync.", "vmid"

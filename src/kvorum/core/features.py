@@ -53,7 +53,9 @@ NETWORKS = Feature("networks", "A network for guests", "0.5")
 QUIET_RUNS = Feature("quiet-runs", "A replication job's option 'freeze'", "0.6")
 STATE_INDEX = Feature("state-index", "The index of a guest's earlier states", "0.6")
 THINNED_POINTS = Feature("thinned-points", "A replication job's option 'prune-points'", "0.6")
+SNAPSHOT_JOBS = Feature("snapshot-jobs", "A snapshot job", "0.6")
 FEATURES = (
+    SNAPSHOT_JOBS,
     STATE_INDEX,
     THINNED_POINTS,
     QUIET_RUNS,

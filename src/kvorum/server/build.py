@@ -211,7 +211,7 @@ def build(
         "expired snapshots": running(Expiry(manager, storages, get(Snapshots)).reconciler),
         "notifications": notifications,
         "replication": components.running("replication"),
-        "backup": components.running("backups", "restores", "twins", "single_files"),
+        "backup": components.running("backups", "snapshot_jobs", "restores", "twins", "single_files"),
         "cluster": cluster.part,
         "ha": together(ha_service.watching(get(NodeShutdown), history), components.running("ha")),
         "node": node.part,

@@ -150,6 +150,23 @@ def backups(base: Base) -> Part:
     return backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
 
 
+@component("backup.snapshot_jobs", files=["jobs.cfg"], records=["{state}/snapshot-jobs"])
+def snapshot_jobs(base: Base) -> Part:
+    from kvorum.backup.snapshot_jobs.obstacles import Obstacles
+    from kvorum.backup.snapshot_jobs.runner import CHECK, SnapshotJobs
+    from kvorum.operations.snapshots.snapshots import Snapshots
+    from kvorum.replication.records.config import sync_job
+    from kvorum.store.file_checks import FileChecks
+
+    add, get, store = base.services.add, base.services.get, base.store
+    obstacles = add(Obstacles, Obstacles(base.storages, lambda vmid: sync_job(store, vmid) is not None))
+    folder = base.paths.state / "snapshot-jobs"
+    jobs = SnapshotJobs(get(GuestManager), get(Snapshots), obstacles, base.tasks, get(FileChecks), folder)
+    base.participants.append(add(SnapshotJobs, jobs))
+    base.services.checks.add(CHECK, jobs.problems, on=[store.on_files("jobs.cfg"), jobs.changed.watch])
+    return jobs.running()
+
+
 @component(
     "backup.restore", "backup.restore_test", "operations.restoring", "operations.container.restore",
     records=["{state}/restore-tests"], needs=["views"],

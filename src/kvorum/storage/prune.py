@@ -78,6 +78,16 @@ def parse(text: str) -> dict[str, int]:
     return rules
 
 
+def parse_limited(text: str, most: int, plural: str) -> dict[str, int]:
+    """Like ``parse``, for rules that must keep 1 to ``most`` things, such as "snapshots"."""
+    rules = parse(text)
+    if rules.pop("keep-all", 0) or not 0 < sum(rules.values()) <= most:
+        raise ValueError(
+            f"'{text[:80]}' must keep 1 to {most} {plural}; write rules such as keep-last=3,keep-hourly=24"
+        )
+    return rules
+
+
 def mark_backups(
     volumes: Iterable[Volume], rules: Mapping[str, int], doubted: Container[str] = ()
 ) -> list[Backup]:

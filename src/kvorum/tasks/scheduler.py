@@ -36,6 +36,7 @@ FILE = "jobs.cfg"
 GUARDS = Guards(
     {
         "vzdump": (ENABLED, Guard("remove", BOOLEAN), Guard("protected", BOOLEAN)),
+        "snapshot": (ENABLED,),
         "realm-sync": (ENABLED, Guard("enable-new")),
     }
 )

@@ -137,7 +137,11 @@ describe("the data that a change makes stale", () => {
       { name: "store", data: { path: "storage.cfg" } },
       [["storage entries"], ["storages"]],
     ],
-    ["the jobs' file", { name: "store", data: { path: "jobs.cfg" } }, [["backup jobs"], ["realm-sync"]]],
+    [
+      "the jobs' file",
+      { name: "store", data: { path: "jobs.cfg" } },
+      [["backup jobs"], ["snapshot jobs"], ["realm-sync"]],
+    ],
     ["the replication jobs' file", { name: "store", data: { path: "replication.cfg" } }, [["replication"]]],
     ["the notifications' file", { name: "store", data: { path: "notifications.cfg" } }, [["notifications"]]],
     [

@@ -94,6 +94,7 @@ const TASK_KEYS: KeyPrefix[] = [
   ["storages"],
   ["history"],
   ["backups"],
+  ["snapshot jobs"],
   ["timeline"],
   ["replication"],
 ];
@@ -111,7 +112,7 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["storage.cfg", [["storage entries"], ["storages"]]],
   ["failures.jsonl", [["failures"]]],
   ["acknowledged-problems.json", [["problems"]]],
-  ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
+  ["jobs.cfg", [["backup jobs"], ["snapshot jobs"], ["realm-sync"]]],
   ["replication.cfg", [["replication"]]],
   ["notifications.cfg", [["notifications"]]],
   ["status.cfg", [["metric servers"]]],

@@ -1854,7 +1854,7 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
             message: string;
             value: string;
           }>;
@@ -1888,7 +1888,7 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
             message: string;
             value: string;
           }>;
@@ -1922,7 +1922,7 @@ export interface Answers {
             value: string;
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
             message: string;
             value: string;
           }>;
@@ -2249,6 +2249,30 @@ export interface Answers {
   "POST /kvorum/firewall/trial": { data: null };
   "GET /kvorum/guests": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/guests/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/guests/{}/go-back": {
+    data: {
+      state: string;
+      time: number;
+      way: "snapshot" | "replica" | "switch" | "backup";
+      type?: "qemu" | "lxc";
+      node: string;
+      loses: Array<{
+        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "old-node" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
+        names: Array<string>;
+        text: string;
+      }>;
+      effects: Array<{
+        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "old-node" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
+        names: Array<string>;
+        text: string;
+      }>;
+      keep?: 0 | 1;
+      start?: 0 | 1;
+      confirm_off: Array<string>;
+      digest: string;
+    };
+  };
+  "POST /kvorum/guests/{}/go-back": { data: string };
   "GET /kvorum/guests/{}/timeline": {
     data: {
       entries: Array<{
@@ -2270,6 +2294,8 @@ export interface Answers {
         snapshot?: string;
         parent?: string;
         memory?: 0 | 1;
+        expires?: number;
+        job?: string;
         copy?: {
           copy?: string;
           kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown" | "primary";
@@ -2745,6 +2771,10 @@ export interface Answers {
   };
   "POST /kvorum/nodes/{}/setup/address": { data: null };
   "POST /kvorum/nodes/{}/setup/storage": { data: string };
+  "GET /kvorum/nodes/{}/snapshot-jobs": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/snapshot-jobs/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/snapshot-jobs/{}/run": { data: string };
+  "DELETE /kvorum/nodes/{}/snapshot-jobs/{}/snapshots": { data: string };
   "DELETE /kvorum/nodes/{}/templates": { data: null };
   "GET /kvorum/nodes/{}/updates": {
     data: {
@@ -2819,6 +2849,43 @@ export interface Answers {
       until?: number;
     }>;
   };
+  "GET /kvorum/snapshot-jobs": {
+    data: Array<{
+      id: string;
+      vmid?: string;
+      all?: 0 | 1;
+      exclude?: string;
+      pool?: string;
+      schedule?: string;
+      "prune-snapshots"?: string;
+      enabled: 0 | 1;
+      comment?: string;
+      snapshots?: number;
+      digest?: string;
+      "next-run"?: number;
+      "kvorum-trouble"?: string;
+    }>;
+  };
+  "POST /kvorum/snapshot-jobs": { data: null };
+  "DELETE /kvorum/snapshot-jobs/{}": { data: null };
+  "GET /kvorum/snapshot-jobs/{}": {
+    data: {
+      id: string;
+      vmid?: string;
+      all?: 0 | 1;
+      exclude?: string;
+      pool?: string;
+      schedule?: string;
+      "prune-snapshots"?: string;
+      enabled: 0 | 1;
+      comment?: string;
+      snapshots?: number;
+      digest?: string;
+      "next-run"?: number;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /kvorum/snapshot-jobs/{}": { data: null };
   "GET /kvorum/storage-kinds": {
     data: Array<{
       type: string;

@@ -51,6 +51,7 @@ const QUIET = new Set<string | undefined>([
   "image-not-refreshed",
   "node-not-shut-down",
   "restore-point-removed",
+  "snapshot-job-leaves-out",
   "storage-untested",
   "sync-ended",
   "sync-pending",

@@ -26,6 +26,7 @@ import {
   TEXTS,
   type JobForm,
   type Retention,
+  type Selection,
   type SelectionMode,
 } from "./jobForm";
 import { MoreSettings } from "./MoreSettings";
@@ -98,8 +99,8 @@ export function JobDialog({ cluster, job, onClose }: Props) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <GuestSelection cluster={cluster} form={form} errors={errors} onChange={set} />
-      <ScheduleField {...fieldProps("schedule")} />
+      <GuestSelection label={t.choice} cluster={cluster} form={form} errors={errors} onChange={set} />
+      <ScheduleField {...fieldProps("schedule")} common={t.schedules} />
       <SelectField
         {...fieldProps("storage")}
         label={t.storage}
@@ -178,11 +179,11 @@ function useBackupStorages(): readonly string[] | undefined {
     .map(({ storage }) => storage);
 }
 
-interface GuestSelectionProps {
+interface PartProps<Form> {
   cluster: Cluster;
-  form: JobForm;
+  form: Form;
   errors: Readonly<Record<string, string>>;
-  onChange: (changes: Partial<JobForm>) => void;
+  onChange: (changes: Partial<Form>) => void;
 }
 
 /** Returns whether each node has its own files on a storage, so that another node can keep a copy. */
@@ -190,7 +191,7 @@ const isOnEachNode = (entry: { type: string; shared?: unknown } | undefined, { n
   entry !== undefined && !entry.shared && ["dir", "btrfs"].includes(entry.type) && nodes.length > 1;
 
 /** Selects the node or the storage that keeps a second copy. A value has the form `NODE/STORAGE`. */
-function SecondPlace({ cluster, form: { values }, errors, onChange }: GuestSelectionProps) {
+function SecondPlace({ cluster, form: { values }, errors, onChange }: PartProps<JobForm>) {
   const { backupJobs: t } = useText();
   const storages = useBackupStorages() ?? [];
   const first = useStorageEntries().data?.find(({ storage }) => storage === values.storage);
@@ -223,8 +224,9 @@ function SecondPlace({ cluster, form: { values }, errors, onChange }: GuestSelec
   );
 }
 
-/** Selects the VMs to back up. */
-function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps) {
+/** Selects a job's VMs. */
+export function GuestSelection(props: PartProps<Selection> & { label: string }) {
+  const { label, cluster, form, errors, onChange } = props;
   const { backupJobs: t } = useText();
   const pools = usePools().data ?? [];
   const { choice, vmids } = form;
@@ -233,7 +235,7 @@ function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps
     <>
       <SelectField
         id="choice"
-        label={t.choice}
+        label={label}
         value={choice}
         options={SELECTION_MODES.map((value) => ({ value, label: t.choices[value] }))}
         onChange={(next) => onChange({ choice: next as SelectionMode })}
@@ -272,22 +274,24 @@ function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps
 
 interface ScheduleProps {
   id: string;
+  /** The labels of the schedules to pick from. */
+  common: Readonly<Record<string, string>>;
   value: string;
   onChange: (value: string) => void;
   error: string | undefined;
 }
 
 /** Lets the user pick a common schedule, or type any calendar event. */
-function ScheduleField({ id, value, onChange, error }: ScheduleProps) {
+export function ScheduleField({ id, common, value, onChange, error }: ScheduleProps) {
   const { backupJobs: t } = useText();
-  const [isCustom, setCustom] = useState(!(value in t.schedules));
+  const [isCustom, setCustom] = useState(!(value in common));
   return (
     <>
       <SelectField
         id="times"
         label={t.schedule}
         value={isCustom ? "" : value}
-        options={[...toOptions(t.schedules), { value: "", label: t.otherSchedule }]}
+        options={[...toOptions(common), { value: "", label: t.otherSchedule }]}
         onChange={(next) => {
           setCustom(next === "");
           if (next !== "") onChange(next);

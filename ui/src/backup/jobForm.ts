@@ -30,12 +30,19 @@ export const TEXTS = [
   ...["bwlimit", "ionice", "zstd", "lockwait", "stopwait", "script", "dumpdir"],
 ] as const;
 
-export interface JobForm {
-  enabled: boolean;
+/** The part of a form that selects the VMs. Snapshot jobs have it too. */
+export interface Selection {
   choice: SelectionMode;
   /** The VMs that are selected or excluded. */
   vmids: readonly string[];
   pool: string;
+}
+
+/** The settings of a job that select its VMs. */
+type Selecting = Pick<BackupJob, "all" | "exclude" | "vmid" | "pool" | "node">;
+
+export interface JobForm extends Selection {
+  enabled: boolean;
   retention: Retention;
   /** How many backups each retention rule keeps, by the rule's name. */
   rules: Values;
@@ -78,23 +85,26 @@ export const printRules = (rules: Rules): string =>
     .join();
 
 export function readJob(job: BackupJob): JobForm {
-  const vmids = splitList(job.exclude ?? job.vmid);
   const { "keep-all": keepAll, ...rules } = readRules(job["prune-backups"]);
   const keepsAll = isOn(keepAll) || job.remove === 0;
   const texts = TEXTS.map((name) => [name, textOf(job[name])] as const);
   const flags = FLAGS.map((name) => [name, isOn(job[name]) ? "1" : ""] as const);
   return {
     enabled: Boolean(job.enabled),
-    choice: selectionModeOf(job),
-    vmids,
-    pool: job.pool ?? "",
+    ...readSelection(job),
     retention: keepsAll ? "all" : Object.keys(rules).length > 0 ? "rules" : "storage",
     rules: Object.keys(rules).length > 0 ? rules : NEW_JOB.rules,
     values: Object.fromEntries([...texts, ...flags, ["remove", keepsAll && !isOn(keepAll) ? "0" : ""]]),
   };
 }
 
-export function selectionModeOf(job: BackupJob): SelectionMode {
+export const readSelection = (job: Selecting): Selection => ({
+  choice: selectionModeOf(job),
+  vmids: splitList(job.exclude ?? job.vmid),
+  pool: job.pool ?? "",
+});
+
+export function selectionModeOf(job: Selecting): SelectionMode {
   if (job.exclude !== undefined) return "exclude";
   if (isOn(job.all)) return "all";
   return job.pool === undefined ? "vmid" : "pool";
@@ -112,7 +122,7 @@ export function secondText({ second }: Dictionary["backupJobs"], node = "", stor
 /** Describes the VMs of a job in words. `nameOf` returns the name of a VM by its ID. */
 export function selectionText(
   { chosen }: Dictionary["backupJobs"],
-  job: BackupJob,
+  job: Selecting,
   nameOf: (vmid: string) => string,
 ): string {
   const names = splitList(job.exclude ?? job.vmid)
@@ -131,11 +141,14 @@ export function selectionText(
  * Returns whether the form can be saved: it needs a schedule, a destination, a selection of VMs and a valid
  * retention.
  */
-export function isComplete({ choice, vmids, pool, retention, rules, values }: JobForm): boolean {
+export function isComplete({ retention, rules, values, ...selection }: JobForm): boolean {
   if (!values.schedule || (!values.storage && !values.dumpdir)) return false;
   if (retention === "rules" && Object.values(rules).every((count) => !(Number(count) > 0))) return false;
-  return choice === "pool" ? pool !== "" : choice === "all" || vmids.length > 0;
+  return hasGuests(selection);
 }
+
+export const hasGuests = ({ choice, vmids, pool }: Selection): boolean =>
+  choice === "pool" ? pool !== "" : choice === "all" || vmids.length > 0;
 
 /**
  * Returns the API parameters for the form.
@@ -193,7 +206,7 @@ const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
  * Returns the parameters that select the VMs.
  * They replace the old selection, except that `all` keeps `exclude`.
  */
-function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
+export function selectionOf({ choice, vmids, pool }: Selection): Parameters {
   if (choice === "pool") return { pool };
   if (choice === "vmid") return { vmid: vmids.join() };
   return choice === "exclude" ? { all: 1, exclude: vmids.join() } : { all: 1 };

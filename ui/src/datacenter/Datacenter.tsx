@@ -22,6 +22,7 @@ const SelfTestTab = laterView(async () => (await import("../selftest/SelfTestTab
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
 const NetworksTab = laterView(async () => (await import("../networks/NetworksTab")).NetworksTab);
 const CoverageTab = laterView(async () => (await import("../protection/CoverageTab")).CoverageTab);
+const SnapshotJobsTab = laterView(async () => (await import("../snapshots/JobsTab")).JobsTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
@@ -80,6 +81,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     storage: () => <StoragesTab cluster={cluster} />,
     networks: () => <NetworksTab cluster={cluster} />,
     coverage: () => <CoverageTab cluster={cluster} />,
+    snapshots: () => <SnapshotJobsTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,
     replication: () => <JobsOverview cluster={cluster} />,
     ha: () => <HaTab cluster={cluster} />,

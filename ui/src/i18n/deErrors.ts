@@ -165,13 +165,14 @@ export const deErrors: ErrorText = {
       "Storage {storage} kann keine Replikate aufnehmen, weil er keine Snapshots hat. Verschieben Sie die Festplatten der VM auf einen anderen Storage.",
     "guest-has-replication": "VM {vmid} hat den Replikationsjob {job}. Entfernen Sie zuerst den Job.",
     "last-copy":
-      "Das Replikat von Job {job} ist vielleicht die letzte Kopie von VM {vmid} und wurde daher nicht entfernt. Stellen Sie zuerst die VM wieder her.",
+      "Das Replikat von Job {job} ist vielleicht alles, was von VM {vmid} übrig ist, und wurde daher nicht entfernt. Stellen Sie zuerst die VM wieder her.",
     "backup-failed":
       "Die Sicherung von VM {vmids} ist fehlgeschlagen. Der Grund steht im Protokoll des Tasks.",
     "ha-no-other-node":
       "VM {vmid} darf auf keinem anderen Knoten laufen. HA startet sie deshalb nur auf {node} neu.",
     "ha-replica-pending":
       "HA kann VM {vmid} erst auf einem anderen Knoten starten, wenn ein Replikat vollständig ist.",
+    "snapshot-job-leaves-out": "Der Snapshot-Job lässt VM {vmid} aus. Den Grund nennt die Problemliste.",
     "sync-pending":
       "VM {vmid} ist noch nicht synchron; den Grund nennt ihr Tab „Replikation“. Bis dahin ist sie asynchron geschützt.",
     "sync-ended": "Bei einem Failover von VM {vmid} fehlt jetzt alles seit der letzten Replikation.",
@@ -211,7 +212,7 @@ export const deErrors: ErrorText = {
     "disk-not-backed-up":
       "Die Festplatte {drive} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
     "restore-point-removed":
-      "Der Snapshot {snapshot}, ein Wiederherstellungspunkt in den alten Festplatten, geht verloren.",
+      "Das frühere Replikat {snapshot} liegt in den alten Festplatten und geht verloren.",
     "old-connection": "Dafür ist eine neue Verbindung nötig. Versuchen Sie es erneut.",
     "firewall-cuts-access":
       "Nach dieser Änderung erreicht Ihre Adresse {address} Port {port} von {node} nicht mehr.",

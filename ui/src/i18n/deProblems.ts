@@ -217,7 +217,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "file-system-inodes":
       "Das Dateisystem {path} von Knoten {node} hat {percent} % seiner Inodes belegt.|Löschen Sie unnötige Dateien. 'du -x --inodes {path}' zeigt, wie viele in jedem Verzeichnis liegen. Ohne freie Inodes lässt sich keine Datei anlegen.",
     "storage-full":
-      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Kopien oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
+      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Replikate oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
     "container-volume-full":
       "Das Volume {key} von {guest} ist zu {percent} % voll.|Löschen Sie Dateien im Container, oder vergrößern Sie das Volume unter Ressourcen.",
     "container-volume-errors":
@@ -226,6 +226,18 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Volume {volume} von {guest} antwortet nicht.|Prüfen Sie den Storage. Ein Stopp verwirft, was der Container noch nicht geschrieben hat.",
     "container-volumes-lost":
       "{guest} hat seine Volumes verloren: {reason}.|Prüfen Sie den Storage, und stoppen Sie dann den Container. Ist er schon aus, führen Sie 'pct unmount {vmid}' aus.",
+    "snapshot-job-synchronous":
+      "Snapshot-Job {job} lässt {guest} aus: Jeder Snapshot würde die synchrone Replikation unterbrechen.|Nehmen Sie die VM aus dem Job, und lassen Sie stattdessen ihr Replikat den Verlauf aufbewahren.",
+    "snapshot-job-unsupported":
+      "Snapshot-Job {job} lässt {guest} aus: Die Festplatte {drive} unterstützt keine Snapshots.|Wandeln Sie die Festplatte in qcow2 um, oder verschieben Sie sie auf LVM-thin oder ZFS. Oder nehmen Sie den Gast aus dem Job.",
+    "snapshot-job-large-disks":
+      "Snapshot-Job {job} lässt {guest} aus: Mit mehr als {limit} GiB an qcow2-Festplatten stünde der Gast jedes Mal sekundenlang still.|Verschieben Sie die Festplatten auf LVM-thin oder ZFS. Oder nehmen Sie den Gast aus dem Job, und sichern Sie ihn stündlich auf einen restic-Storage.",
+    "snapshot-job-no-space":
+      "Snapshot-Job {job} lässt {guest} aus: Storage {storage} ist zu mindestens {limit} % voll.|Schaffen Sie dort Platz, oder lassen Sie den Job weniger Snapshots aufbewahren.",
+    "snapshot-job-waiting":
+      "Snapshot-Job {job} lässt {guest} aus: Der Gast ist seit einem Tag beschäftigt oder gesperrt.|Prüfen Sie seine Tasks. Läuft keiner, entsperren Sie ihn.",
+    "snapshot-job-failed":
+      "Snapshot-Job {job} ist bei {guest} fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es beim nächsten Lauf erneut.",
     "backup-failed":
       "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
     "backup-overdue":
@@ -290,7 +302,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "replication-failed":
       "Die Replikation von {guest} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "replica-differed":
-      "Eine Prüfung hat Unterschiede zwischen {guest} und dem Replikat auf {target} gefunden: {disks}.|Prüfen Sie die Storages beider Knoten. Der Job bewahrt den Stand des Replikats als Kopie auf und repariert es dann.",
+      "Eine Prüfung hat Unterschiede zwischen {guest} und dem Replikat auf {target} gefunden: {disks}.|Prüfen Sie die Storages beider Knoten. Der Job bewahrt das abweichende Replikat auf und erstellt dann ein korrektes.",
     "replica-not-verified":
       "Das Replikat von {guest} auf {target} lässt sich nicht prüfen: {reason}.|Beheben Sie die Ursache, und führen Sie 'pvesr verify {job}' aus.",
     "replica-outdated":
@@ -300,9 +312,9 @@ export const deProblems: Shape<typeof enProblems> = {
     "replica-not-removed":
       "Knoten {target} kann das Replikat des Jobs {job} nicht entfernen: {reason}.|Beheben Sie die Ursache. Der Knoten versucht es dann von selbst erneut.",
     "replica-kept":
-      "{guest} fehlen möglicherweise Daten, die eine aufbewahrte Kopie auf {target} hat.|Die Zeitleiste nennt den Grund. Prüfen Sie einen Klon der Kopie. Starten Sie dann von der Kopie, oder löschen Sie sie.",
+      "{guest} fehlen möglicherweise Daten, die ein aufbewahrtes Replikat auf {target} hat.|Die Zeitleiste nennt den Grund. Prüfen Sie einen Klon dieses Replikats. Setzen Sie den Gast dann darauf zurück, oder löschen Sie es.",
     "replica-kept-space":
-      "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Kopien von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Kopien in der Zeitleiste des jeweiligen Gasts.",
+      "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Replikate von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Replikate in der Zeitleiste des jeweiligen Gasts.",
     "replica-thinned":
       "Das Replikat von {guest} behält weniger Stände, weil der Platz auf {target} knapp wurde. Der neueste und der älteste bleiben.|Prüfen Sie, ob der Gast so viel schreiben soll. Schaffen Sie dann Platz, oder bewahren Sie weniger auf.",
     "replica-unannounced":
@@ -342,7 +354,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "smb-mount-unsafe":
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
     "backup-copy-failed":
-      "Sicherungen des Knotens {node} fehlt die zweite Kopie: {reason}.|Beheben Sie die Ursache, oder ändern Sie den Job. Der Knoten holt die Kopien dann selbst nach.",
+      "Sicherungen des Knotens {node} fehlen an ihrem zweiten Ort: {reason}.|Beheben Sie die Ursache, oder ändern Sie den Job. Der Knoten holt das dann selbst nach.",
     "backup-key-missing":
       "Der Storage {storage} hat verschlüsselte Backups, aber keinen Schlüssel. Seine neuen Backups sind deshalb nicht verschlüsselt.|Führen Sie „pvesm set {storage} --encryption-key FILE“ aus. Die Schlüssel, die dieser Cluster benutzt hat, liegen in /etc/pve/priv/storage/old-keys.",
     "sandbox-unavailable":
@@ -356,7 +368,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "ceph-key-type":
       "Ceph legt keine Schlüssel vom Typ aes an. Deshalb haben diese VMs auf {node} den Schlüssel des Storage {storage}, mit all seinen Rechten in Ceph: {guests}.|Führen Sie auf einem Ceph-Server „ceph config set mon mon_auth_allow_insecure_key true“ aus. Migrieren Sie dann die VMs, oder fahren Sie sie herunter und starten Sie sie.",
     "lvm-metadata-filling":
-      "Der Metadatenbereich der Volume Group {group} auf {node} ist zu {percent} % voll; ein voller nimmt keine Festplatten und Snapshots mehr auf.|Löschen Sie Snapshots, behalten Sie weniger Wiederherstellungspunkte oder führen Sie auf {node} aus: {command}",
+      "Der Metadatenbereich der Volume Group {group} auf {node} ist zu {percent} % voll; ein voller nimmt keine Festplatten und Snapshots mehr auf.|Löschen Sie Snapshots, behalten Sie weniger frühere Replikate oder führen Sie auf {node} aus: {command}",
     "thin-pool-broken":
       "Der Thin-Pool {pool} auf {node} ist schreibgeschützt oder muss repariert werden.|Stoppen Sie seine VMs, deaktivieren Sie den Pool und führen Sie „lvconvert --repair {pool}“ aus.",
     "thin-pool-filling":
@@ -418,7 +430,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "backup-mail-undelivered/no-sendmail":
       "Die Mails von Backups an „mailto“ kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus.",
     "ha-waiting/replica":
-      "{guest} ist nicht verfügbar: Kein Knoten, der online ist, hat ein vollständiges Replikat.|Starten Sie {node} wieder, oder starten Sie den Gast in seiner Ansicht aus einer anderen Kopie.",
+      "{guest} ist nicht verfügbar: Kein Knoten, der online ist, hat ein vollständiges Replikat.|Starten Sie {node} wieder, oder starten Sie den Gast in seiner Ansicht aus einem anderen Replikat.",
     "ha-waiting/too-old":
       "{guest} ist nicht verfügbar: Das Replikat ist älter, als HA es verwenden darf.|Starten Sie {node} wieder. Oder starten Sie den Gast in seiner Ansicht aus dem Replikat; die neueren Daten fehlen dann.",
     "ha-waiting/intact":
@@ -477,7 +489,7 @@ export const deProblems: Shape<typeof enProblems> = {
         `HA hat sichergestellt, dass auf ${node} kein Gast mehr läuft (Fencing). Seine Gäste durften anderswo starten.`,
       recovered: (guest, from, to) => `HA hat ${guest} von ${from} nach ${to} übernommen.`,
       switched: (guest, node, isReplica) =>
-        `${guest} wurde von Hand auf ${isReplica ? "das Replikat" : "eine Kopie der Festplatten"} auf ${node} umgestellt.`,
+        `${guest} wurde von Hand auf ${isReplica ? "das Replikat" : "ein früheres oder aufbewahrtes Replikat"} auf ${node} umgestellt.`,
       lacks: (lost, former) => `Es fehlen bis zu ${lost} der Schreibzugriffe auf ${former}.`,
       replica: (guest, node, lost, former) =>
         `${guest} wurde auf das Replikat auf ${node} umgestellt. Die letzten ${lost} vor dem Ausfall auf ${former} sind verloren.`,

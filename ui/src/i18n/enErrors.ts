@@ -135,11 +135,12 @@ export const enErrors = {
       "Storage {storage} can't keep replicas, because it has no snapshots. Move the VM's disks to another storage.",
     "guest-has-replication": "VM {vmid} has the replication job {job}. Remove the job first.",
     "last-copy":
-      "The replica of job {job} may be the last copy of VM {vmid}, so it was not removed. Recover the VM first.",
+      "The replica of job {job} may be all that is left of VM {vmid}, so it was not removed. Recover the VM first.",
     "backup-failed": "The backup of VM {vmids} has failed. The task's log has the reason.",
     "backup-damaged": "The backup is damaged or incomplete. Choose another backup.",
     "ha-no-other-node": "No other node may run VM {vmid}, so HA only restarts it on {node}.",
     "ha-replica-pending": "HA can't start VM {vmid} on another node until a replica is complete.",
+    "snapshot-job-leaves-out": "The snapshot job leaves out VM {vmid}. The list of problems says why.",
     "sync-pending":
       "VM {vmid} is not in sync yet; its Replication tab says why. Until then, it is protected asynchronously.",
     "sync-ended": "A failover of VM {vmid} now loses the writes since the last replication.",
@@ -169,7 +170,7 @@ export const enErrors = {
     "address-unknown":
       "VM {vmid} has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
     "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",
-    "restore-point-removed": "The snapshot {snapshot}, a restore point inside the old disks, is removed.",
+    "restore-point-removed": "The earlier replica {snapshot}, which lies inside the old disks, is removed.",
     "old-connection": "This needs a new connection. Try again.",
     "firewall-cuts-access":
       "After this change, your address {address} could no longer reach port {port} of {node}.",

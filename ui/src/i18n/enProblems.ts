@@ -70,7 +70,7 @@ export const enProblems = {
     "bridge-port-missing": "|Check that the node has {port}, and apply its network configuration again.",
     "storage-unavailable": "|Check the storage's disk, server and settings, or disable the storage.",
     "storage-full":
-      "|Remove old backups, snapshots, copies or unused disks, or enlarge the storage. Guests pause when their storage is full.",
+      "|Remove old backups, snapshots, replicas or unused disks, or enlarge the storage. Guests pause when their storage is full.",
     "update-failed": "|Read the log of its task, mend the cause, and install the updates again.",
     "update-proxmox-repository": "|Remove Proxmox's entries from {files}, and check for updates again.",
     "update-refresh-failing":
@@ -80,6 +80,18 @@ export const enProblems = {
     "cluster-update-paused": "|Resume the update, or abort it.",
     "notification-undelivered": "|Correct or disable the target. Its button Test tries it at once.",
     "notification-target-paused": "|Correct its login. If the login is right, test the target.",
+    "snapshot-job-synchronous":
+      "Snapshot job {job} leaves out {guest}: it would leave sync with its replica each time.|Take it out of the job, and let its replica keep the history instead.",
+    "snapshot-job-unsupported":
+      "Snapshot job {job} leaves out {guest}: its disk {drive} does not support snapshots.|",
+    "snapshot-job-large-disks":
+      "Snapshot job {job} leaves out {guest}: its qcow2 disks have more than {limit} GiB, so it would pause for seconds.|",
+    "snapshot-job-no-space":
+      "Snapshot job {job} leaves out {guest}: storage {storage} is at least {limit} % full.|",
+    "snapshot-job-waiting":
+      "Snapshot job {job} leaves out {guest}: it has been busy or locked for a day.|Look at its tasks. If none is running, unlock it.",
+    "snapshot-job-failed":
+      "Snapshot job {job} has failed for {guest}: {reason}.|Mend the cause. The job tries again at its next run.",
     "backup-failed":
       "The last backup of {guest} failed.|Read the log of its task, and check the job's storage. Then back it up again.",
     "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
@@ -134,9 +146,9 @@ export const enProblems = {
     "replica-outdated": "{guest} has no recent replica on node {target}: {reason}.|Run the job now.",
     "replica-not-in-sync": "{guest} is not in sync with its replica on node {target}: {reason}.|",
     "replica-kept":
-      "{guest} may lack data that a kept copy on node {target} has.|The timeline says why. Check a clone of the copy. Then start from the copy, or delete it.",
+      "{guest} may lack data that a kept replica on node {target} has.|The timeline says why. Check a clone of that replica. Then go back to the replica, or delete it.",
     "replica-kept-space":
-      "Storage {storage} on node {node} is nearly full, and has kept copies of guests: {copies}.|Delete those that you no longer need in each guest's timeline.",
+      "Storage {storage} on node {node} is nearly full, and has kept replicas of guests: {copies}.|Delete those that you no longer need in each guest's timeline.",
     "replica-thinned":
       "The replica of {guest} keeps less history, because space on node {target} has run short. Its newest and oldest states stay.|Check that the guest is meant to write so much. Then free some space, or keep less.",
     "replica-unannounced":
@@ -150,7 +162,7 @@ export const enProblems = {
       "HA has given up on {guest} after an error: {reason}.|Mend the cause. Then request “disabled” from HA, and after that “started”.",
     "ha-waiting": "{guest} is unavailable, because HA can't recover it from node {node}.|",
     "ha-waiting/replica":
-      "{guest} is unavailable: no node that is online has a complete replica of it.|Start {node} again, or start the guest from another copy in its view.",
+      "{guest} is unavailable: no node that is online has a complete replica of it.|Start {node} again, or start the guest from another replica in its view.",
     "ha-waiting/too-old":
       "{guest} is unavailable: its replica is older than HA may use.|Start {node} again. Or start the guest from the replica in its view, and lose the newer data.",
     "ha-waiting/intact":
@@ -212,7 +224,7 @@ export const enProblems = {
         `HA made sure that node ${node} runs no guest any more (fencing), so its guests could start elsewhere.`,
       recovered: (guest: string, from: string, to: string) => `HA took ${guest} from ${from} to ${to}.`,
       switched: (guest: string, node: string, isReplica: boolean) =>
-        `${guest} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,
+        `${guest} was switched by hand to ${isReplica ? "its replica" : "an earlier or kept replica"} on ${node}.`,
       lacks: (lost: string, former: string) => `It lacks up to ${lost} of its writes on ${former}.`,
       replica: (guest: string, node: string, lost: string, former: string) =>
         `${guest} was switched to its replica on ${node}. The last ${lost} before the failure on ${former} are lost.`,

@@ -138,6 +138,7 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
     { storage: true, datacenter: "storage" },
   ],
   [/-package-missing$/, { node: "shell" }],
+  [/^snapshot-job-/, { datacenter: "snapshots" }],
   [/^backup-/, { guest: "timeline", datacenter: "backups" }],
   [/^replica-kept$/, { guest: "timeline", datacenter: "replication" }],
   [/replica|^(guest-disk-failed|node-returning)$/, { guest: "replication", datacenter: "replication" }],

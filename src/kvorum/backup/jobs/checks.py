@@ -9,9 +9,11 @@ from dataclasses import replace
 from functools import partial
 
 from kvorum.access.checks import SYNC_JOB
+from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE, coverage, scripts, settings
 from kvorum.backup.methods.jobs import JobId, JobParameters
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters
+from kvorum.backup.methods.snapshot_jobs import JobSettings
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing, words
@@ -31,16 +33,20 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         example = " ".join(options[key] for key in ("dow", "starttime") if key in options) or "sat 02:00"
         cause = f"the job has no 'schedule', so it never runs; write 'schedule {example}'"
         yield Problem(job.line, visible(cause), fatal=True)
-    if coverage.selections(options) != 1:
-        yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
+    yield from _guests(job, known)
     if "maxfiles" in options:
         yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
     for key, kind in (("second-node", Named.NODE), ("second-storage", Named.BACKUP_STORAGE)):
         if options.get(key, AUTO) != AUTO:  # the job still makes the first copy
             yield from missing(job.line_of(key), key, kind, [options[key]], known)
     yield from scripts.problems(job, known)
-    for key in ("vmid", "exclude"):  # the job still backs up the other guests
-        vmids = filter(str.isdecimal, words(options.get(key, "")))
+
+
+def _guests(job: Section, known: Known) -> Iterator[Problem]:
+    if coverage.selections(job.options) != 1:
+        yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
+    for key in ("vmid", "exclude"):  # the job still serves the other guests
+        vmids = filter(str.isdecimal, words(job.options.get(key, "")))
         if not known.text(restore_marker.RECORD):  # a job keeps the guests that are yet to come back
             yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
 
@@ -58,7 +64,17 @@ def _job_type() -> EntryType:
     return EntryType(keys, _whole, keys_of(JobId)["id"].parse)
 
 
-_TYPES = {JOB_TYPE: _job_type(), "realm-sync": SYNC_JOB}
+def _snapshot_job_type() -> EntryType:
+    keys = keys_of(JobSettings, vital=True)
+    name = keys.pop("id").parse
+    keys["pool"] = replace(keys["pool"], names=Named.POOL)
+    keys["schedule"] = replace(SCHEDULE, required=True)
+    keys[snapshot_jobs.RULES_KEY] = replace(keys[snapshot_jobs.RULES_KEY], required=True)
+    keys["comment"] = Key()
+    return EntryType(keys, _guests, name)
+
+
+_TYPES = {JOB_TYPE: _job_type(), snapshot_jobs.JOB_TYPE: _snapshot_job_type(), "realm-sync": SYNC_JOB}
 
 
 def problems(text: str, known: Known) -> list[Problem]:

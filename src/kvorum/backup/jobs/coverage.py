@@ -61,6 +61,17 @@ def selections(options: Mapping[str, str]) -> int:
     return sum(("vmid" in options, "pool" in options, _selects_all(options)))
 
 
+def replaced_selections(changes: Mapping[str, str]) -> set[str]:
+    """Returns the options that a job loses because ``changes`` select its guests in another way."""
+    if not selections(changes):
+        return set()
+    replaced: set[str] = set()
+    for names in (("vmid",), ("pool",), ("all", "exclude")):
+        if not selections({name: changes[name] for name in names if name in changes}):
+            replaced |= set(names) - changes.keys()
+    return replaced
+
+
 def _selects_all(options: Mapping[str, str]) -> bool:
     return "exclude" in options or flag(options.get("all"), invalid=False)
 

@@ -37,8 +37,6 @@ from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
-_SELECTIONS = (("vmid",), ("pool",), ("all", "exclude"))
-"""The settings of each way to select guests."""
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
                     "settings", "stdexcludes", "stop"})  # fmt: skip
@@ -170,8 +168,9 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     id = p.id or f"backup-{secrets.token_hex(4)}-{secrets.token_hex(2)}"
 
     def add(file: SectionFile) -> SectionFile:
-        if id in backup_jobs(ctx.store):
-            raise ParameterError({"id": f"backup job '{id}' already exists"}).because(
+        if other := next((section for section in file.sections if section.id == id), None):
+            noun = "backup job" if other.type == "vzdump" else "job"
+            raise ParameterError({"id": f"{noun} '{id}' already exists"}).because(
                 ErrorCode.NAME_TAKEN, name=id
             )
         _check_selection({**settings})
@@ -206,10 +205,7 @@ def _updated(
         name for name in _ROOT_ONLY if name in deleted and name in job.options and not ctx.identity.is_root
     ]:
         raise PermissionDenied(f"only root can delete '{forbidden[0]}' of a backup job")
-    if coverage.selections(settings):
-        for names in _SELECTIONS:
-            if not coverage.selections({name: settings[name] for name in names if name in settings}):
-                deleted |= set(names) - settings.keys()
+    deleted |= coverage.replaced_selections(settings)
     if conflicts := deleted & settings.keys():
         raise ParameterError(dict.fromkeys(conflicts, "can't be set and deleted at the same time"))
     if "schedule" in deleted:

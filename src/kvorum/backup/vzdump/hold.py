@@ -18,6 +18,7 @@ from kvorum.core import durable
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import Intent, IntentLog
+from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending, Urgency
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin
 from kvorum.lifecycle import next_start
@@ -26,6 +27,8 @@ from kvorum.storage import Storages
 from kvorum.storage.host import programs
 
 REMOVE_DEADLINE_S = 30.0
+SNAPSHOT_WAIT_S = 900.0
+"""How long a backup waits for work on its guest's snapshots. A snapshot job may have the backup's times."""
 _TRIES = 5
 
 
@@ -83,6 +86,14 @@ class Holds:
         """
         registry, gate = self._manager.registry, self._manager.gate
         operation = Operation(Kind.BACKUP, vmid, Origin.BACKUP, who=who)
+
+        def has_no_snapshot_work() -> bool:
+            other = gate.busy(vmid)
+            return other is None or other.kind not in (Kind.SNAPSHOT, Kind.DELETE_SNAPSHOT)
+
+        if not has_no_snapshot_work():
+            with contextlib.suppress(TimeoutError):  # the gate then says that the guest is busy
+                await until(has_no_snapshot_work, on=[gate.changed.watch], within_s=SNAPSHOT_WAIT_S)
         with self._intents.operation(f"{vmid}") as intent, contextlib.ExitStack() as stack:
             async with gate.hold(operation):
                 stack.enter_context(gate.job(operation))

@@ -61,6 +61,7 @@ _PRINTERS = {
     "link status": "links:status",
     "networks": "networks:listing",
     "new network": "networks:created",
+    "snapshot jobs": "jobs:snapshot_jobs",
     "forwards": "networks:forwards",
     "new forward": "networks:forward_added",
     "permissions": "access:permissions",

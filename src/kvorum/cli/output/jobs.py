@@ -1,13 +1,15 @@
-"""The output formats of ``pvesr`` commands and of the notifications' status. Scripts parse this output."""
+"""The output formats of ``pvesr``, snapshot jobs and the notifications' status. Scripts parse this output."""
 
 from __future__ import annotations
 
 import datetime
 import sys
 import time
+from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.formats import encode
+from kvorum.cli.output.links import columns
 
 _LIST = "%-20s %-20s %10s %5s %8s\n"
 _POINT = "%-16s %20s %18s %14s %s\n"
@@ -34,6 +36,22 @@ def replications(value: object, presentation: Presentation) -> str:
             row.get("rate") or "-", enabled,
         )  # fmt: skip
     return text
+
+
+def snapshot_jobs(value: Any, presentation: Presentation) -> str:
+    """``pvecm snapshot-job list``: one line per job."""
+    if not value:
+        return "There is no snapshot job. 'pvecm snapshot-job add auto --all 1' makes one.\n"
+    rows = [["Job", "Guests", "Schedule", "Keeps", "Snapshots", "Next run"]]
+    for job in value:
+        guests = f"pool {job['pool']}" if "pool" in job else job.get("vmid", "all")
+        guests += f" but {job['exclude']}" if "exclude" in job else ""
+        next_run = "never" if job["enabled"] else "disabled"
+        if "next-run" in job:
+            next_run = time.strftime("%Y-%m-%d %H:%M", time.localtime(job["next-run"]))
+        schedule, rules = job.get("schedule", "-"), job.get("prune-snapshots", "-")
+        rows.append([job["id"], guests, schedule, rules, str(job["snapshots"]), next_run])
+    return columns(rows)
 
 
 def pretty(value: object, presentation: Presentation) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.access import read_users
+from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
 from kvorum.core.guest_types import named
@@ -206,6 +207,7 @@ def lost_settings_warnings(store: Store) -> list[str]:
 
     names_by_kind = {
         "backup jobs": [job.id for job in entries(JOBS) if job.type == JOB_TYPE],
+        "snapshot jobs": list(snapshot_jobs.snapshot_jobs(store)),
         "HA resources": [f"{resource.type}:{resource.id}" for resource in entries("ha/resources.cfg")],
         "pools": sorted(read_users(store).pools),
         "networks for guests": [vnet.id for vnet in entries("sdn/vnets.cfg")],

@@ -43,12 +43,7 @@ class Retention:
     @classmethod
     def parse(cls, text: str) -> Retention:
         """Returns the retention of the option ``prune-points``. Raises ``ValueError``."""
-        rules = prune.parse(text)
-        if rules.pop("keep-all", 0) or not 0 < sum(rules.values()) <= MAX_POINTS:
-            raise ValueError(
-                f"'{text[:80]}' must keep 1 to {MAX_POINTS} points; write rules such as "
-                "keep-last=3,keep-hourly=24"
-            )
+        rules = prune.parse_limited(text, MAX_POINTS, "points")
         return cls(tuple((rule, count) for rule, count in rules.items() if count), gives_way=True)
 
     def __str__(self) -> str:

@@ -1,0 +1,117 @@
+"""Tells why a job takes no snapshots of a guest, because they would fail or harm the guest."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Set
+from dataclasses import dataclass
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.devices import STATE_DISKS, parse_size
+from kvorum.storage import Storages
+from kvorum.storage.model import SnapshotBy
+
+MAX_QCOW2_GIB = 64
+"""The greatest total size of a guest's qcow2 disks. The guest's pause grows with their data.
+
+The limit counts the size, and not the data, so that a job which works today also works when the disks fill.
+"""
+FULL_PERCENT = 90
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacles:
+    """Judges guests. Each result is an entry for the list of problems."""
+
+    storages: Storages
+    is_synchronous: Callable[[int], bool]
+    """Returns whether a guest has a synchronous replica."""
+
+    def of_guest(self, config: GuestConfig, job: str) -> Problem | None:
+        """Returns what rules out both taking and deleting snapshots.
+
+        Raises ``StorageError`` if this node can't use one of the guest's storages.
+        """
+        if self.is_synchronous(config.vmid):
+            reason = "it would leave sync with its replica each time"
+            remedy = (
+                "Take it out of the job. Its replica can keep the history instead: "
+                "pvesr update JOB --prune-points keep-hourly=24"
+            )
+            return _problem("snapshot-job-synchronous", config, job, reason, remedy)
+        qcow2_bytes = 0
+        for key, disk in tree.disks(config).items():
+            taken_by = None
+            if disk.volume is not None:
+                kind = self.storages.of(disk.volume)
+                taken_by = kind.capabilities.snapshots_of(kind.format(disk.volume), small=key in STATE_DISKS)
+            if taken_by is None:
+                reason = f"its disk {key} does not support snapshots"
+                remedy = (
+                    "Convert that disk to qcow2, or move it to LVM-thin or ZFS. "
+                    "Otherwise take the guest out of the job."
+                )
+                return _problem("snapshot-job-unsupported", config, job, reason, remedy, drive=key)
+            if taken_by is SnapshotBy.QEMU and key not in STATE_DISKS:
+                qcow2_bytes += parse_size(disk.options.get("size", "0"))
+        if qcow2_bytes > MAX_QCOW2_GIB << 30:
+            reason = f"its qcow2 disks have more than {MAX_QCOW2_GIB} GiB, so it would pause for seconds"
+            remedy = (
+                "Move its disks to LVM-thin or ZFS. "
+                "Otherwise take it out of the job, and back it up hourly to a restic storage."
+            )
+            return _problem("snapshot-job-large-disks", config, job, reason, remedy, limit=MAX_QCOW2_GIB)
+        return None
+
+    async def full_storages(self, configs: Iterable[GuestConfig]) -> set[str]:
+        """Returns the nearly full storages of some guests' disks. A full one would pause all its guests."""
+        names = set[str]().union(*map(_storages_of, configs))
+        entries = [entry for entry in self.storages.config().entries if entry.id in names]
+        return {
+            state.entry.id
+            for state in await asyncio.gather(*map(self.storages.state, entries))
+            if (status := state.status)
+            and status.total
+            and 100 * status.avail <= (100 - FULL_PERCENT) * status.total
+        }
+
+
+def no_space(config: GuestConfig, job: str, full: Set[str]) -> Problem | None:
+    """Returns the entry for a guest that has a disk on one of the ``full`` storages."""
+    if not (name := min(_storages_of(config) & full, default="")):
+        return None
+    reason = f"storage '{name}' is at least {FULL_PERCENT} % full"
+    remedy = "Free some space there, or let the job keep fewer snapshots."
+    return _problem("snapshot-job-no-space", config, job, reason, remedy, storage=name, limit=FULL_PERCENT)
+
+
+def _storages_of(config: GuestConfig) -> set[str]:
+    return {disk.volume.storage for disk in tree.disks(config).values() if disk.volume is not None}
+
+
+def long_busy(config: GuestConfig, job: str) -> Problem:
+    """Returns the entry for a guest that the job has been waiting for since yesterday."""
+    remedy = f"Look at its tasks. If none is running, run '{config.type.command} unlock {config.vmid}'."
+    return _problem("snapshot-job-waiting", config, job, "it has been busy or locked for a day", remedy)
+
+
+def failed(config: GuestConfig, job: str, reason: str) -> Problem:
+    """Returns the entry for a guest on which the job's last run has failed."""
+    return Problem(
+        "snapshot-job-failed",
+        Severity.ERROR,
+        Object.guest(config.vmid),
+        f"Snapshot job {job} has failed for {config.label}: {reason}.",
+        f"Mend the cause. The job tries again at its next run, or with 'pvecm snapshot-job run {job}'.",
+        {"vmid": config.vmid, "job": job, "reason": reason},
+    )
+
+
+def _problem(
+    code: str, config: GuestConfig, job: str, reason: str, remedy: str, **values: str | int
+) -> Problem:
+    message = f"Snapshot job {job} leaves out {config.label}: {reason}."
+    values |= {"vmid": config.vmid, "job": job}
+    return Problem(code, Severity.WARNING, Object.guest(config.vmid), message, remedy, values)
