@@ -7,6 +7,7 @@ import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
@@ -113,6 +114,18 @@ class Site(ABC):
         """Returns the file of a local volume, as the test sees it."""
         return self.local(node) / "images" / volume.partition(":")[2]
 
+    async def until_ended(self, upid: str) -> None:
+        """Wait for a task if that is possible without polling."""
+        return
+
+    def opened(self, node: str, volume: str) -> AbstractAsyncContextManager[Path]:
+        """Yields the file or the device that has a volume's present content."""
+        raise NotImplementedError
+
+    def mounts(self, node: str, vmid: int) -> dict[str, Path]:
+        """Returns where each volume of a running or mounted container is, as the test sees it."""
+        raise NotImplementedError
+
     def root(self, node: str) -> Path | None:
         """Returns a node's root folder, as the test sees it, or ``None`` if the node is off."""
         raise NotImplementedError
@@ -198,22 +211,24 @@ class Client:
                 raise
         return await self.call("GET", path.replace(f"/nodes/{moved[1]}/", f"/nodes/{moved[2]}/"), parameters)
 
-    async def run(self, verb: str, path: str, parameters: Mapping[str, object] = {}) -> None:
-        """Call a method, and wait for its task if it starts one."""
+    async def run(self, verb: str, path: str, parameters: Mapping[str, object] = {}) -> str:
+        """Call a method, and wait for its task if it starts one. Returns the task's id, or ""."""
         upid = await self.call(verb, path, parameters)
         if not (isinstance(upid, str) and upid.startswith("UPID:")):
-            return
+            return ""
         task, status = f"/nodes/{upid.split(':')[1]}/tasks/{upid}", {}
 
         async def running() -> list[str]:
             status.update(await self.get(f"{task}/status"))
             return [f"the task {upid} does not end"] if status["status"] == "running" else []
 
+        await self.site.until_ended(upid)
         await self.until_none(running, patient=False)
         if not status["exitstatus"].startswith(("OK", "WARNINGS")):
             error = TaskFailed(status["exitstatus"])
             error.upid = upid
             raise error
+        return upid
 
     async def explanation(self, error: KvorumError) -> str:
         """Returns all that the user of a failed command reads."""

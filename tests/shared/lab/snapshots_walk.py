@@ -7,48 +7,14 @@ and the name of a check.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import subprocess
 import sys
-import tempfile
-from dataclasses import replace
-from pathlib import Path
 
-import three_nodes
+from own_pools import STORAGE, cluster_with_pools, sh
 from snapshot_histories import Guest, volumes
-from three_nodes import ThreeNodes, running_cluster
-
-from kvorum.storage import Storages
-from kvorum.storage.kinds.lvm.thin import LvmThinStorage
-from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
+from three_nodes import ThreeNodes
 
 KIND, CHECK = sys.argv[1:]
 IS_ZFS = KIND == "zfspool"
-STORAGE = "real"
-STORAGE_CLASS = ZfsPoolStorage if IS_ZFS else LvmThinStorage
-_open = STORAGE_CLASS.open.__func__
-
-
-def sh(script):
-    return subprocess.run(["sh", "-euc", script], check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
-def open_own_pool(cls, entry, resources):
-    own = {"pool" if IS_ZFS else "vgname": f"pool-{resources.leases.node}"}
-    return _open(cls, replace(entry, options={**entry.options, **own}), resources)
-
-
-@contextlib.contextmanager
-def pool(node):
-    name = f"pool-{node}"
-    device = sh(f"truncate -s 256M /tmp/{name}; losetup --find --show /tmp/{name}").strip()
-    thin = f"vgcreate {name} {device}; lvcreate -y --type thin-pool -L 160M -n data {name}"
-    sh(f"zpool create {name} {device}" if IS_ZFS else thin)
-    try:
-        yield
-    finally:
-        sh(f"zpool destroy {name}" if IS_ZFS else f"vgremove --force {name}")
-        sh(f"losetup --detach {device}; rm /tmp/{name}")
 
 
 def contents(node):
@@ -106,19 +72,9 @@ async def failover(cluster: ThreeNodes) -> None:
 
 
 async def main():
-    three_nodes.DEADLINE_S = 600.0  # the processor is emulated
-    Storages.state.__defaults__ = (60.0,)
-    STORAGE_CLASS.open = classmethod(open_own_pool)
-    settings = {"pool": "own", "sparse": 1} if IS_ZFS else {"vgname": "own", "thinpool": "data"}
-    with contextlib.ExitStack() as stack:
-        for node in three_nodes.NAMES:
-            stack.enter_context(pool(node))
-        async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
-            cluster.patch.setattr(
-                "kvorum.replication.jobs.following.QUIET_S", 3600
-            )  # only the check starts runs
-            await cluster.call("POST", "/storage", {"type": KIND, "storage": STORAGE, **settings})
-            await {"migration": migration, "failover": failover}[CHECK](cluster)
+    async with cluster_with_pools(KIND) as cluster:
+        cluster.patch.setattr("kvorum.replication.jobs.following.QUIET_S", 3600)  # only the check starts runs
+        await {"migration": migration, "failover": failover}[CHECK](cluster)
     print("done")
 
 

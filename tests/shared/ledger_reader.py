@@ -1,0 +1,230 @@
+"""Writes marks into guests' disks, and finds them again as a user would (see ``ledger_walk.py``).
+
+The reader lists the storages and the timelines. It reads a volume directly, and an earlier state through a
+clone. A state must never change, so it is read when its listing changes, and again in an ``audit``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import stat
+import subprocess
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from crossing_operations import SPARE
+from crossing_site import Client, Row, Stuck
+from ledger import Holding
+
+from kvorum.core.errors import KvorumError
+
+_BYTE, _LENGTH, _OFFSET = 199, 16, 64 << 10
+"""A mark is this byte so many times, and then its number as two digits to the base ``_BYTE``."""
+_MARK = re.compile(re.escape(bytes([_BYTE]) * _LENGTH) + b"(..)", re.DOTALL)
+_DISK_KEY = re.compile(r"(scsi|sata|virtio|mp|unused)\d+|rootfs")
+_POINT = "replica-"
+"""A restore point has this before its id while it is a snapshot of its guest."""
+Marks = frozenset[int]
+
+
+def write_commands(mark: int) -> list[str]:
+    """Returns the commands of qemu-io that put a mark into a VM's disk."""
+    digits = (f"write -P {digit} {_OFFSET + _LENGTH + at} 1" for at, digit in enumerate(divmod(mark, _BYTE)))
+    return [f"write -P {_BYTE} {_OFFSET} {_LENGTH}", *digits, "flush"]
+
+
+def write_file(folder: Path, mark: int) -> None:
+    """Put a mark into a container's volume. It replaces the former one in its block."""
+    with os.fdopen(os.open(folder / "mark", os.O_RDWR | os.O_CREAT | os.O_SYNC, 0o644), "wb") as file:
+        file.write(bytes([*[_BYTE] * _LENGTH, *divmod(mark, _BYTE)]).ljust(4096))
+
+
+def disks_in(config: Row) -> dict[str, str]:
+    """Returns the volumes in a configuration by their keys, also the unused ones."""
+    return {
+        key: str(value).partition(",")[0] for key, value in sorted(config.items()) if _DISK_KEY.fullmatch(key)
+    }
+
+
+def state_name(entry: Row) -> str:
+    """Returns the part of an entry's id that does not depend on its place."""
+    return str(entry["id"]).partition("@")[0].removeprefix(_POINT)
+
+
+class Unavailable(Stuck):
+    """A listed state can't be read. A replication run may just have renamed or replaced it."""
+
+
+@dataclass
+class Seen:
+    """What the last look has shown of a guest. A deleted guest has no node."""
+
+    node: str = ""
+    config: Row = field(default_factory=dict)
+    entries: list[Row] = field(default_factory=list)
+
+
+class Reader:
+    """Finds all holdings of a cluster. A node that is away keeps those that it had."""
+
+    def __init__(self, client: Client, type: str, vmids: Collection[int], storages: Collection[str]) -> None:
+        self._api, self._site, self._type, self._storages = client, client.site, type, storages
+        self.guests = {vmid: Seen() for vmid in vmids}
+        self.volumes: dict[str, dict[str, tuple[int, Marks]]] = {}
+        """The guest's id and the marks of each volume, by node. The shared volumes have the node ""."""
+        self._files: dict[tuple[int, ...], Marks] = {}
+        self._states: dict[tuple[int, str, str], tuple[str, dict[int, str]]] = {}
+        """Each state's listing, and the disk of each of its marks. The state read longest ago is first."""
+        self._jobs: dict[str, str] = {}
+        self.clones = 0
+
+    def place(self, volume: str, node: str) -> str:
+        """Returns the ``Holding.node`` of a volume that a node uses."""
+        return "" if volume.startswith("shared:") else node
+
+    async def read(self) -> set[Holding]:
+        """Returns the present holdings. Raises ``Stuck`` if a listed state can't be had, or has changed."""
+        owners, found = await self._api.owners(), set[Holding]()
+        for vmid, seen in self.guests.items():
+            seen.node = owners.get(vmid, "")
+            if seen.node not in self._api.away:
+                path = f"/nodes/{seen.node}/{self._type}/{vmid}/config"
+                seen.config = await self._api.get(path, current=True) if seen.node else {}
+            unseen = [e for e in seen.entries if "snapshot" not in e and _node_of(e) in self._api.away]
+            seen.entries = [*(await self._api.get(f"/kvorum/guests/{vmid}/timeline"))["entries"], *unseen]
+            for entry in seen.entries:
+                found |= await self._holdings_of(vmid, entry)
+        listed = {_key(vmid, entry) for vmid, seen in self.guests.items() for entry in seen.entries}
+        self._states = {key: state for key, state in self._states.items() if key in listed}
+        try:
+            await self._list_volumes()
+        except (FileNotFoundError, subprocess.CalledProcessError) as error:
+            raise Unavailable(f"a listed volume can't be read: {error}") from None
+        return found | self._holdings_in_volumes(found)
+
+    async def audit(self, vmids: Collection[int], most: int | None = None) -> None:
+        """Read those states of some guests again that were read longest ago. Raises ``Stuck``."""
+        entries = {_key(vmid, entry): entry for vmid in vmids for entry in self.guests[vmid].entries}
+        for key in [key for key in self._states if key in entries][:most]:
+            await self._read_state(key[0], entries[key])
+
+    # Volumes
+
+    async def _list_volumes(self) -> None:
+        up = [node for node in self._site.nodes if node not in self._api.away]
+        for node in (*up, ""):
+            found, via = {}, node or up[0]
+            for storage in (each for each in self._storages if (each == "shared") == (not node)):
+                for row in await self._api.get(f"/nodes/{via}/storage/{storage}/content"):
+                    if row["content"] in ("images", "rootdir"):
+                        found[row["volid"]] = int(row["vmid"]), await self._read_volume(via, row["volid"])
+            self.volumes[node] = found
+
+    def _holdings_in_volumes(self, states: Iterable[Holding]) -> set[Holding]:
+        """A volume that no guest has counts only if no copy on its node has its mark."""
+        in_copies, found = {(each.node, each.mark) for each in states if each.node}, set()
+        users = {
+            (self.place(volume, seen.node), volume): vmid
+            for vmid, seen in self.guests.items()
+            for volume in disks_in(seen.config).values()
+        }
+        for node, volumes in self.volumes.items():
+            for volume, (owner, marks) in volumes.items():
+                for mark in marks:
+                    if vmid := users.get((node, volume)):
+                        found.add(Holding(mark, "disk", vmid, volume, node))
+                    elif (node, mark) not in in_copies:
+                        found.add(Holding(mark, "volume", owner, volume, node, is_expendable=True))
+        return found
+
+    async def _read_volume(self, node: str, volume: str) -> Marks:
+        async with self._site.opened(node, volume) as path:
+            file = path.stat()
+            stamp = file.st_dev, file.st_ino, file.st_ctime_ns, file.st_mtime_ns
+            if stamp not in self._files or not stat.S_ISREG(file.st_mode):
+                self._files[stamp] = await asyncio.to_thread(
+                    _present_marks, path, self._site.shared / "read.raw"
+                )
+            return self._files[stamp]
+
+    # Earlier states
+
+    async def _holdings_of(self, vmid: int, entry: Row) -> set[Holding]:
+        key, copy = _key(vmid, entry), entry.get("copy", {})
+        if copy.get("primary") or "clone" not in entry["actions"]:
+            return set()
+        if self._states.get(key, ("",))[0] != _listing(entry):
+            await self._read_state(vmid, entry)
+        _, name, node = key
+        if has_job := copy.get("origin") in ("job", "former-job"):  # a new job takes a former one's over
+            self._jobs[name] = copy["job"]
+        is_covered = has_job or "snapshot" in entry
+        job = self._jobs.get(name, "") if is_covered and copy.get("remark") != "undo" else ""
+        is_expendable = copy.get("remark") in ("extra", "spare")
+        holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable)
+        marks = self._states[key][1] if key in self._states else {}
+        return {replace(holding, mark=mark, key=disk) for mark, disk in marks.items()}
+
+    async def _read_state(self, vmid: int, entry: Row) -> None:
+        key, node, marks = _key(vmid, entry), _node_of(entry), dict[int, str]()
+        if node in self._api.away:
+            return
+        name, clone = f"the {entry['kind']} '{entry['id']}' of {vmid}", f"/nodes/{node}/{self._type}/{SPARE}"
+        try:
+            await self._clone(vmid, entry, node)
+            for disk, volume in disks_in(await self._api.get(f"{clone}/config")).items():
+                async with self._site.opened(node, volume) as path:
+                    marks |= dict.fromkeys(_marks_in(path), disk)  # a new image has nothing but its content
+            await self._api.run("DELETE", clone)
+        except KvorumError as error:
+            raise Unavailable(f"{name} can't be had: {error}") from None
+        _, before = self._states.pop(key, ("", marks))
+        self._states[key] = _listing(entry), marks
+        self.clones += 1
+        if marks.keys() - before.keys():
+            raise Stuck(f"{name} had the marks {before}, but has {marks}")
+
+    async def _clone(self, vmid: int, entry: Row, node: str) -> None:
+        if "snapshot" in entry:
+            clone = {"newid": SPARE, "snapname": entry["snapshot"], "full": True}
+            await self._api.run("POST", f"/nodes/{node}/{self._type}/{vmid}/clone", clone)
+        elif "copy" in entry:
+            clone = {"newid": SPARE, "copy": entry["copy"]["copy"], "node": node}
+            await self._api.run("POST", f"/kvorum/copies/{vmid}/clone", clone)
+        else:
+            restore = {"vmid": SPARE, "storage": "shared", **archive_of(self._type, entry)}
+            await self._api.run("POST", f"/nodes/{node}/{self._type}", restore)
+
+
+def archive_of(type: str, backup: Row) -> Mapping[str, object]:
+    """Returns the parameters that restore a backup of the timeline."""
+    volume = backup["places"][0]["volid"]
+    return {"archive": volume} if type == "qemu" else {"ostemplate": volume, "restore": True}
+
+
+def _node_of(entry: Row) -> str:
+    return str(entry["places"][0]["node"])
+
+
+def _listing(entry: Row) -> str:
+    return f"{_node_of(entry)} {entry.get('copy', {}).get('disks')}"
+
+
+def _key(vmid: int, entry: Row) -> tuple[int, str, str]:
+    is_placeless = "snapshot" in entry or entry["places"][0].get("shared")
+    return vmid, state_name(entry), "" if is_placeless else _node_of(entry)
+
+
+def _present_marks(image: Path, scratch: Path) -> Marks:
+    """Leaves out an image's snapshots, and includes its backing file. A running guest may have it open."""
+    if image.suffix != ".qcow2":
+        return _marks_in(image)
+    subprocess.run(["qemu-img", "convert", "-U", "-f", "qcow2", "-O", "raw", image, scratch], check=True)
+    return _marks_in(scratch)
+
+
+def _marks_in(file: Path) -> Marks:
+    return Marks(high * _BYTE + low for high, low in _MARK.findall(file.read_bytes()))
