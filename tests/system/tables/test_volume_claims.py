@@ -316,6 +316,7 @@ RENAMING_NEW = {
 RENAMING_OWN = {
     "storage/renames.py", "cluster/join/vmid_remap.py", "operations/migration/target.py",
     "replication/copies/promotion.py", "replication/copies/last_state.py",
+    "replication/transfer/disk_names.py",
 }  # fmt: skip
 """Here a volume stays with its guest, and the records follow."""
 
@@ -669,7 +670,8 @@ def _calls() -> Iterator[tuple[str, str, ast.Call]]:
     for path in SOURCE.rglob("*.py"):
         text = path.read_text()
         if any(
-            word in text for word in (".free(", "volumes.re", ".operation(", ".hand_over(", ".make_base(")
+            word in text
+            for word in (".free(", "volumes.re", ".operation(", ".hand_over(", ".make_base(", ".rename(")
         ):
             for node in ast.walk(ast.parse(text)):
                 if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
@@ -678,7 +680,8 @@ def _calls() -> Iterator[tuple[str, str, ast.Call]]:
 
 def test_disks_are_renamed_in_one_place_and_the_table_has_all_its_callers() -> None:
     calls = [(module, callee) for module, callee, _ in _calls() if not module.startswith("storage/kinds/")]
-    callers = {each for each in calls if each[1].endswith(("volumes.rename", "volumes.make_base"))}
+    renaming = ("volumes.rename", "renames.rename", "volumes.make_base")
+    callers = {each for each in calls if each[1].endswith(renaming)}
     assert {module for module, _ in callers} == {*GIVING_AWAY, *RENAMING_NEW, *RENAMING_OWN}
     namesakes = ("descriptors.", "copy.", "self._loader().", "self._manager.starter.card_filter.")
     direct = {each for each in calls if each[1].endswith((".hand_over", ".make_base"))} - callers
@@ -688,9 +691,9 @@ def test_disks_are_renamed_in_one_place_and_the_table_has_all_its_callers() -> N
 def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> None:
     calls = [(module, callee) for module, callee, node in _calls() if node.args]
     # A kind removes what it has only half created, and ``Replicas`` calls ``StorageVolumes``.
-    own = {"self.free", "super().free", "self._volumes.free"}
-    frees = {module for module, callee in calls if callee.endswith(".free") and callee not in own}
-    assert frees == {"storage/volumes.py"}
+    frees = {each for each in calls if each[1].endswith(".free") and not each[0].startswith("storage/kinds/")}
+    frees -= {("storage/disks.py", "self.free"), ("replication/transfer/replicas.py", "self._volumes.free")}
+    assert {module for module, _ in frees} == {"storage/volumes.py"}
     removers = {
         module
         for module, callee, node in _calls()

@@ -117,6 +117,23 @@ def test_the_migration_survives_a_power_cut_at_each_step(tmp_path, steps, later_
     assert Indexes(tmp_path).of(100).records in allowed and files(tmp_path) == {"states/100.json"}
 
 
+@pytest.mark.parametrize("steps", range(6))
+async def test_no_step_of_the_migration_lets_a_volume_go(tmp_path, steps):
+    async def protection():
+        indexes = Indexes(tmp_path)
+        claims = [*await ReplicaClaims(indexes).claims(()), *await LastStateClaims(indexes).claims(())]
+        return {(each.holder, each.name, indexes.of(100).index.is_expendable(each.name)) for each in claims}
+
+    upgraded(tmp_path)
+    before = await protection()
+    assert {name for _, name, _ in before} == {COPY, ASIDE, DISK}
+    with losing_power(steps):
+        Indexes(tmp_path).migrate()
+    assert await protection() == before
+    Indexes(tmp_path).migrate()
+    assert await protection() == before
+
+
 @pytest.mark.parametrize("name", ["states/100.json", "replicas/100-0.json"])
 async def test_a_damaged_file_stays_and_claims_its_volumes_until_it_is_repaired(tmp_path, name):
     indexes = upgraded(tmp_path)
