@@ -211,7 +211,7 @@ def _watch_replicas(base: Base, conditions: Conditions) -> None:
         partial(copy_problems.find_problems, store, base.storages, get(LastStates)),
         every_s=TICK_S,
     )
-    thinned = partial(copy_problems.find_thinned, store, get(Receiver).replicas)
+    thinned = partial(copy_problems.find_thinned, store, get(Receiver).replicas, get(Follower).gave_way_at)
     checks.add("thinned-replicas", thinned, every_s=TICK_S)
     checks.add("sync-replication", alone.problems, every_s=TICK_S)
     conditions.add("replica-outdated", outdated.find, outdated.event, follows=follows)

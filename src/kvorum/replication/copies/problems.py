@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import Registry
@@ -44,20 +44,26 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
     return problems
 
 
-async def find_thinned(store: Store, replicas: Replicas) -> list[Problem]:
-    """Returns a notice for each replica on this node whose restore points have recently given way."""
+async def find_thinned(store: Store, replicas: Replicas, in_disks: Mapping[int, float]) -> list[Problem]:
+    """Returns a notice for each guest whose restore points on this node have recently given way.
+
+    ``in_disks`` says when that has last happened in each guest's own disks.
+    """
+    registry = Registry(store)
+    times = [(each.vmid, each.type, each.gave_way_at) for each in await asyncio.to_thread(replicas.all)]
+    times += [(vmid, registry.type_of(vmid), at) for vmid, at in in_disks.items() if registry.owner(vmid)]
+    thinned = {vmid: type for vmid, type, at in times if abs(time.time() - at) < NOTICE_S}
     return [
         Problem(
             code="replica-thinned",
             severity=Severity.NOTICE,
-            object=Object.guest(replica.vmid),
-            message=f"The replica of {replica.type.label(replica.vmid)} keeps less history, because space on "
+            object=Object.guest(vmid),
+            message=f"The replica of {type.label(vmid)} keeps less history, because space on "
             f"node {store.node} has run short. Its newest and oldest states stay.",
             remedy="Check that the guest is meant to write so much. Then free some space, or keep less.",
-            values={"vmid": replica.vmid, "target": store.node},
+            values={"vmid": vmid, "target": store.node},
         )
-        for replica in await asyncio.to_thread(replicas.all)
-        if abs(time.time() - replica.gave_way_at) < NOTICE_S
+        for vmid, type in thinned.items()
     ]
 
 
@@ -68,8 +74,9 @@ def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:
         code="replica-kept",
         severity=Severity.WARNING,
         object=Object.guest(vmid),
-        message=f"{registry.label(vmid)} may lack data that a copy on node {node} has: {REASONS[reason]}.",
-        remedy=f"Find the copy with '{registry.timeline(vmid)}', and check a clone of it. "
+        message=f"{registry.label(vmid)} may lack data that a kept replica on node {node} has: "
+        f"{REASONS[reason]}.",
+        remedy=f"Find the replica with '{registry.timeline(vmid)}', and check a clone of it. "
         "Then go back to it, or delete it." + (f" {HARMLESS_IN_SYNC}" if may_be_harmless else ""),
         values={"vmid": vmid, "target": node, "cause": str(reason)},
     )
@@ -83,7 +90,7 @@ def _in_the_way(node: str, storage: str, states: Sequence[LastState]) -> Problem
         code="replica-kept-space",
         severity=Severity.WARNING,
         object=Object.node(node),
-        message=f"Storage '{storage}' on node {node} is nearly full, and has kept copies: {copies}.",
+        message=f"Storage '{storage}' on node {node} is nearly full, and has kept replicas: {copies}.",
         remedy="Delete those that you no longer need in each guest's timeline.",
         values={"node": node, "storage": storage, "copies": copies},
     )

@@ -97,6 +97,8 @@ class Follower:
         """The traces of each stopped guest when its replica got everything."""
         self._settled: dict[str, object] = {}
         """What ``due`` knew of each guest when it last found nothing to do or to wait for."""
+        self.gave_way_at: dict[int, float] = {}
+        """When restore points in each guest's own disks have last given way, in Unix seconds."""
         self._baselines: dict[str, renewal.Baseline] = {}
         self.is_waiting = False
         """Whether the result of ``due`` may change without an event."""
@@ -219,7 +221,8 @@ class Follower:
                 times = [
                     Dated(PREFIX + row["point"], row["time"]) for row in rows[::-1] if "until" not in row
                 ]
-                await point_snapshots.expire(self._manager, self._storages, job, times, log)
+                if await point_snapshots.expire(self._manager, self._storages, job, times, log):
+                    self.gave_way_at[job.vmid] = time.time()
         except KvorumError as error:
             log.warn(f"an expired restore point stays until the next run: {error}")
 
