@@ -93,7 +93,7 @@ class Ledger:
             return set()  # only the user takes a mark out of a guest's disk
         if same := {each for each in heirs if each.kind == gone.kind and each.job == gone.job}:
             return same if gone in self._owed or not gone.job else set()  # the same retention covers them
-        for kinds in (("snapshot", "backup"), ("last-state", "disks"), ("volume",), ("restore-point",)):
+        for kinds in (("snapshot", "backup"), ("last-state",), ("volume",), ("restore-point",)):
             if best := {each for each in heirs if each.kind in kinds}:
                 return best
         return set()

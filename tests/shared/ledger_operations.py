@@ -12,6 +12,7 @@ import itertools
 import random
 import re
 import subprocess
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar
 
@@ -185,25 +186,23 @@ class Operations(User):
             await self._do("POST /nodes/{node}/lxc/{vmid}/move_volume", move)
 
     async def _write(self) -> None:
-        """Give some of the guest's disks new marks."""
-        marked = {
-            each.name for each in self._ledger.holdings if (each.kind, each.vmid) == ("disk", self._vmid)
+        """Give new marks to the guest's disks that have none, and to most whose mark is elsewhere too."""
+        places = Counter(each.mark for each in self._ledger.holdings)
+        own = (each for each in self._ledger.holdings if (each.kind, each.vmid) == ("disk", self._vmid))
+        is_shared = {each.name: places[each.mark] > 1 for each in own}
+        disks = {
+            key: volume
+            for key, volume in self._disks().items()
+            if volume not in is_shared or (is_shared[volume] and self._maybe(0.85))
         }
-        disks = {key: name for key, name in self._disks().items() if self._maybe(0.8) or name not in marked}
         if not disks or self._seen.config.get("template"):
             raise NotNow
         marks, runs = {key: next(self._numbers) for key in disks}, await self._runs()
         self._note(f"  marks {marks}")
         if self._type == "lxc":
             await self._write_files(marks, runs=runs)
-        elif runs or not self._site.has_qcow2 or self._maybe(0.1):  # a tool may leave no trace on a device
+        elif runs or not await self._write_as_tool({disks[key]: mark for key, mark in marks.items()}):
             await self._write_as_guest(marks, runs=runs)
-        else:
-            for key, mark in marks.items():
-                async with self._site.opened(self._node, disks[key]) as path:
-                    commands = (f"--cmd={each}" for each in write_commands(mark))
-                    command = ["qemu-io", "-f", path.suffix[1:], *commands, path]
-                    await asyncio.to_thread(subprocess.run, command, check=True, capture_output=True)
         self._release_volumes(disks.values(), self._node)
 
     async def _write_files(self, marks: Mapping[str, int], *, runs: bool) -> None:
@@ -213,6 +212,23 @@ class Operations(User):
             write_file(self._site.mounts(self._node, self._vmid)[key], mark)
         if not runs:
             await self._do("POST /kvorum/nodes/{node}/lxc/{vmid}/unmount")
+
+    async def _write_as_tool(self, marks: Mapping[str, int]) -> bool:
+        """Mostly saves the start of a VM. Returns ``False`` if not, as when a run has locked an image."""
+        if not self._site.has_qcow2 or self._maybe(0.1):  # Kvorum may not notice a tool's write to a device
+            return False
+        for volume, mark in marks.items():
+            async with self._site.opened(self._node, volume) as path:
+                command = [
+                    "qemu-io",
+                    "-f",
+                    path.suffix[1:],
+                    *(f"--cmd={c}" for c in write_commands(mark)),
+                    path,
+                ]
+                if (await asyncio.to_thread(subprocess.run, command, capture_output=True)).returncode:
+                    return False
+        return True
 
     async def _write_as_guest(self, marks: Mapping[str, int], *, runs: bool) -> None:
         if not runs:
@@ -304,8 +320,13 @@ class Operations(User):
             await self._do("POST /nodes/{node}/qemu/{vmid}/move_disk", options)
 
     async def _move_disk(self) -> None:
-        key, storage = self._choose(disks_in(self._seen.config)), self._storage()
-        await self._move(key, {"storage": storage, "format": self._format(storage), "delete": self._maybe()})
+        key, volume = self._choose(disks_in(self._seen.config).items())
+        storage = self._storage()
+        format = self._format(storage)
+        if volume.startswith(f"{storage}:") and volume.endswith(".qcow2") == (format == "qcow2"):
+            storage = "second" if storage != "second" else self._site.disk_storages["local"]
+            format = self._format(storage)
+        await self._move(key, {"storage": storage, "format": format, "delete": self._maybe()})
 
     async def _give_disk(self) -> None:
         """Give a disk to another guest, which first comes to this guest's node."""
@@ -519,6 +540,8 @@ class Operations(User):
                 "DELETE /kvorum/copies/{vmid}", {"copy": copy["copy"], "node": copy["node"], **force}
             )
             self._release_states([entry])
+            if copy["kind"] == "disks":
+                self._release_volumes(map(self._disks().get, copy["disks"].split()), copy["node"])
 
     # Moves
 

@@ -154,7 +154,7 @@ class Reader:
 
     async def _holdings_of(self, vmid: int, entry: Row) -> set[Holding]:
         key, copy = _key(vmid, entry), entry.get("copy", {})
-        if copy.get("primary") or "clone" not in entry["actions"]:
+        if entry["kind"] == "disks" or "clone" not in entry["actions"]:  # such disks count as volumes
             return set()
         if self._states.get(key, ("",))[0] != _listing(entry):
             await self._read_state(vmid, entry)

@@ -56,7 +56,7 @@ class LedgerWalk:
         return self.done.total() + self.refused.total()
 
     async def run(self, *, steps: float = math.inf, seconds: float = math.inf) -> None:
-        """Walk for some steps or seconds, and then read all states again. The first finding ends the walk."""
+        """Walk for some steps or seconds, then read all states again, and delete them. A finding ends it."""
         self._note(f"seed {self._seed}")
         try:
             for step in ledger_plan.steps(self._seed, self._guests):
@@ -65,6 +65,7 @@ class LedgerWalk:
                 await self._turn(step)
             await self._bring_back()
             await self._audit(self._reader.guests)
+            await self._dismantle()
         except Stuck as error:
             pytest.fail(await self._report(str(error)), pytrace=False)
         except Exception:
@@ -109,6 +110,16 @@ class LedgerWalk:
             self._note(f"step {self.steps}: {step}")
         await self._balance()
         return True
+
+    async def _dismantle(self) -> None:
+        """Delete the earlier states one by one. That shows whether one takes other data along."""
+        rng = random.Random(f"end {self._seed}")
+        for guest in self._guests:
+            entries = self._reader.guests[guest.vmid].entries
+            deletable = [each for each in entries if "delete" in each["actions"] and each["kind"] != "backup"]
+            for entry in rng.sample(deletable, len(deletable)):
+                name = "delete-copy" if "copy" in entry else "delete-snapshot"
+                await self._step(Step(name, guest, rng.randrange(1 << 30)))
 
     async def _bring_back(self) -> None:
         if self._api.away:
