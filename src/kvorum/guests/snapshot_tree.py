@@ -433,7 +433,12 @@ def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
 
 
 def with_snapshots_of(before: GuestConfig, after: C) -> C:
-    """Returns a restored guest's configuration with the snapshots of the disks that it had before."""
+    """Returns a restored guest's configuration with the snapshots of the disks that it had before.
+
+    The guest keeps its notes too, because no snapshot could bring them back.
+    """
+    if notes := before.document.description:
+        after = after.edit({"description": notes})
     for each in snapshots(before).values():
         after = with_snapshot(after, each)
     return after

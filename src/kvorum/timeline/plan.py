@@ -41,6 +41,7 @@ class Code(StrEnum):
     LEFT_OUT = "left-out"
     DETACHED = "detached"
     UNCHANGED = "unchanged"
+    PENDING = "pending"
     SHUT_DOWN = "shut-down"
     STOPPED = "stopped"
     RESUMES = "resumes"
@@ -75,6 +76,7 @@ _SENTENCES = {
     Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
     Code.DETACHED: "The snapshot lacks {names}: that data stays as an unused disk.",
     Code.UNCHANGED: "The data of {names} stays as it is now.",
+    Code.PENDING: "Its pending changes to {names} are dropped.",
     Code.SHUT_DOWN: "It is shut down first.",
     Code.STOPPED: "It is stopped at once.",
     Code.RESUMES: "It goes on running from the snapshot's memory.",
@@ -232,8 +234,9 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
         more = [], [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, _lacking_disks(entry))]
     loses, effects = loses + more[0], effects + more[1]
     if facts.runs:
-        if way == "snapshot":  # HA would not let a guest resume that it has shut down
-            is_stopped = bool(entry.memory) or not (keep or _keeps_settings(entry, facts))
+        if way == "snapshot":  # HA starts a guest that was just stopped, and none that it has shut down
+            is_given_up = not (keep or _keeps_settings(entry, facts))
+            is_stopped = bool(entry.memory) or facts.is_old or (is_given_up and start)
         else:
             is_stopped = way == "switch" and bool(timeline.failure) and start
         effects.append(effect(Code.STOPPED if is_stopped else Code.SHUT_DOWN))
@@ -266,8 +269,22 @@ def _present_state(way: Way, keep: bool | None, facts: Facts) -> _Said:
 
 
 def _keeps_settings(entry: Entry, facts: Facts) -> bool:
-    """A replica behaves the same wherever it lies, also in the guest's own disks."""
-    return entry.kind == "restore-point" and not facts.is_old
+    """A replica behaves the same wherever it lies, also in the guest's own disks.
+
+    If other volumes have replaced those disks, as after a restore, only its settings can attach them again.
+    """
+    if entry.kind != "restore-point" or facts.is_old:
+        return False
+    assert facts.config is not None and entry.snapshot
+    present = tree.disks(facts.config)
+    attached = {disk.file for disk in present.values()}
+    then = tree.snapshot(facts.config, entry.snapshot).disks
+    return all(disk.file in attached or key not in present for key, disk in then.items())
+
+
+def _dropped_changes(config: GuestConfig | None) -> list[Effect]:
+    """No snapshot has the pending changes, so going back to other settings can't keep them."""
+    return _naming(Code.PENDING, sorted({*config.pending.changes, *config.pending.delete}) if config else [])
 
 
 def _of_snapshot(entry: Entry, facts: Facts) -> _Said:
@@ -282,7 +299,7 @@ def _of_snapshot(entry: Entry, facts: Facts) -> _Said:
         return loses, [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, added + others)]
     # A snapshot of the present state covers only the attached disks.
     loses += _naming(Code.OVERWRITTEN, [key for key, disk in config.unused.items() if disk.file in then])
-    return loses, _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others)
+    return loses, _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others) + _dropped_changes(config)
 
 
 def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Said:
@@ -295,7 +312,7 @@ def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Sai
         loses.append(effect(Code.FIREWALL))
     if not wishes.storage:
         effects.append(effect(Code.FORMER_STORAGES))
-    effects += _naming(Code.LEFT_OUT, target.entry.detaches or ())
+    effects += _naming(Code.LEFT_OUT, target.entry.detaches or ()) + _dropped_changes(facts.config)
     if len(target.places) > 1:
         effects.append(effect(Code.READ_FROM, [target.places[0].name]))
     return loses, effects

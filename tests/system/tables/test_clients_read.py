@@ -74,6 +74,8 @@ NO_LOOKUP = re.compile(
     # Lists of subpaths, and lists that are empty for an unknown VM.
     r"GET .*((qemu|lxc)/{vmid}(/agent|/status|/firewall.*)?|{snapname}|{service}|{upid}|/rrddata)"
     r"|GET .*/(copies/{vmid}|{vmid}/timeline)"
+    # A guest that does not exist can go back to a backup or a replica.
+    r"|GET .*/{vmid}/go-back"
     r"|GET .*/{pci-id-or-mapping}"
     r"|GET /nodes/{node}/(replication/{id}|storage/{storage})"
     # This PUT creates the device, and removing a missing volume succeeds.
@@ -139,6 +141,7 @@ def query(method: Method, examples: Examples) -> Values:
         if "import" in method.path
         else examples["content"][0],
     }
+    values["state"] = examples["content"][0]
     if method.verb == "PUT":
         values |= next(
             (

@@ -124,6 +124,7 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/replicas/{id}/take-over": "one write of the store decides",
     "POST /kvorum/nodes/{node}/copies/{vmid}/recover": "its volumes are recorded first, then as take-over",
     "POST /kvorum/copies/{vmid}/recover": "the same task as the method with a node in its path",
+    "POST /kvorum/guests/{vmid}/go-back": "a snapshot, then a rollback or a restore; not killed as one yet",
     "POST /kvorum/copies/{vmid}/clone": "recorded like a clone, which is killed",
     "DELETE /kvorum/copies/{vmid}": "the copy's record lists its volumes until they are gone",
     "POST /kvorum/nodes/{node}/replicas/{id}/clone": "recorded like a clone, which is killed",

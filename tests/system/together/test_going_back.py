@@ -125,15 +125,100 @@ async def test_a_replica_in_the_guests_own_disks_goes_back_like_any_other(three_
     assert (nodes.read(100), nodes.runs_on(100)) == (2, "n2")
 
 
-async def test_an_interrupted_way_back_is_completed_as_planned(three_nodes):
-    nodes = three_nodes
-    await nodes.create(100, scsi0=LOCAL, start=1)
+async def in_own_disks(nodes):
+    """Returns a replica with the byte 1, which a migration has left in a disk with the byte 2."""
     await nodes.write(100, 1)
     await nodes.replicate(100, "n2")
     await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
     point = (await entries(nodes))[0]["id"]
     await nodes.write(100, 2)
     await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n2", "online": 1, "with-local-disks": 1})
+    return point
+
+
+async def test_a_replica_in_the_disks_from_before_a_restore_brings_them_back(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1, description="old")
+    backup = await back_up(nodes)
+    point = await in_own_disks(nodes)
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"description": "new", "cores": 2})
+    text, _ = await go_back(nodes, backup)
+    assert "pending changes to cores are dropped" in text
+    await go_back(nodes, point)
+    assert (nodes.read(100), nodes.config(100).document.description.strip()) == (1, "new")
+
+
+async def test_settings_that_stay_need_no_rights_and_a_replica_waits_for_its_guest(three_nodes):
+    nodes, switch_off = three_nodes, lifecycle.switch_off
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    point = await in_own_disks(nodes)
+    await power(nodes, "stop")
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"args": "-no-user-config"})
+    await power(nodes, "start")
+    await nodes.call("POST", "/access/users", {"userid": "anna@pve"})
+    await nodes.call("PUT", "/access/acl", {"path": "/vms/100", "users": "anna@pve", "roles": "PVEVMAdmin"})
+
+    async def slowly(*arguments):
+        has_run = await switch_off(*arguments)
+        await nodes.call("PUT", "/cluster/replication/100-0", {"points": 1})
+        await nodes.run_replication(100)
+        return has_run
+
+    nodes.patch.setattr(lifecycle, "switch_off", slowly)
+    await nodes.run("POST", PATH, {"state": point}, user="anna@pve")
+    assert nodes.read(100) == 1
+
+
+async def test_an_overdue_state_waits_for_its_guest_and_for_a_new_note(three_nodes):
+    nodes, switch_off = three_nodes, lifecycle.switch_off
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    await snapshot(nodes, "one")
+    await nodes.write(100, 2)
+    _, task = await go_back(nodes, "one")
+
+    async def slowly(*arguments):
+        has_run = await switch_off(*arguments)
+        await after_hours(nodes, 25)
+        return has_run
+
+    async def describing(_, vmid, due):
+        await nodes.call("PUT", f"{nodes.vm(vmid)}/snapshot/{due.name}/config", {"description": "mine"})
+        return False
+
+    nodes.patch.setattr(lifecycle, "switch_off", slowly)
+    await undo(nodes, task)
+    nodes.patch.setattr(Expiry, "_would_pause", describing)
+    await after_hours(nodes, 25)
+    assert (nodes.read(100), len(await entries(nodes))) == (2, 3)
+
+
+async def test_a_disk_that_is_detached_or_left_by_a_move_outlasts_the_kept_state(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
+    await snapshot(nodes, "one")
+    await go_back(nodes, "one")
+    await nodes.run("DELETE", f"{nodes.vm(100)}/snapshot/one")
+    before = await volumes(nodes)
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"delete": "scsi1"})
+    await nodes.run("POST", f"{nodes.vm(100)}/move_disk", {"disk": "scsi0", "storage": "shared"})
+    await after_hours(nodes, 25)
+    assert not await entries(nodes) and await volumes(nodes) == before
+
+
+async def test_a_guest_under_ha_stays_off_if_the_plan_says_so(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0="shared:0.01,format=qcow2", start=1)
+    await snapshot(nodes, "one")
+    await nodes.manage(100)
+    text, _ = await go_back(nodes, "one", keep=0, start=0)
+    await until(lambda: nodes.ha_state(100) == "stopped")
+    assert "is off afterwards" in text and not nodes.runs_on(100)
+
+
+async def test_an_interrupted_way_back_is_completed_as_planned(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    point = await in_own_disks(nodes)
     await nodes.call("PUT", f"{nodes.vm(100)}/config", {"name": "later"})
 
     async def fail(*_):

@@ -93,6 +93,7 @@ class Gate:
         self._holders: dict[int, Operation] = {}
         self._jobs: dict[int, list[_Job]] = {}
         self._uses: Counter[int] = Counter()
+        self._needed_snapshots: list[tuple[int, str]] = []
         self.changed = Signal()
         """Tells that an operation has released its guest."""
 
@@ -109,6 +110,10 @@ class Gate:
     def runs(self, vmid: int, kind: Kind) -> bool:
         """Returns whether a long job of this kind is running on a guest."""
         return any(job.operation.kind is kind for job in self._jobs.get(vmid, ()))
+
+    def needs_snapshot(self, vmid: int, name: str) -> bool:
+        """Returns whether a snapshot must stay, because its guest is going back to it."""
+        return (vmid, name) in self._needed_snapshots
 
     def needs_disks(self, operation: Operation) -> bool:
         """Returns whether an operation uses its guest's disks. In doubt, it does."""
@@ -300,6 +305,15 @@ class Gate:
                 del self._jobs[operation.vmid]
             job.ended.set()
             self.changed.notify()
+
+    @contextlib.contextmanager
+    def going_back_to(self, vmid: int, name: str) -> Iterator[None]:
+        """Keep a snapshot from expiring between the operations that lead up to a rollback."""
+        self._needed_snapshots.append((vmid, name))
+        try:
+            yield
+        finally:
+            self._needed_snapshots.remove((vmid, name))
 
     def set_progress(self, vmid: int, kind: Kind, fraction: float) -> None:
         """Note how far a guest's long job of this kind has come, from 0 to 1."""

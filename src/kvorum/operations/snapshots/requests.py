@@ -84,15 +84,27 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     config, snapshot = await snapshots.check_rollback(vmid, name, extras.deleting)
     if extras.deleting:
         ctx.require(f"/vms/{vmid}", "VM.Snapshot")
-    raw = config.document.raw_lines(name)
-    check_rights(ctx, Request(Kind.ROLLBACK, vmid, config, inherited=snapshot.settings, raw=raw))
+    if extras.disks_only:
+        check_rights(ctx, Request(Kind.ROLLBACK_TO_POINT, vmid))
+    else:
+        raw = config.document.raw_lines(name)
+        check_rights(ctx, Request(Kind.ROLLBACK, vmid, config, inherited=snapshot.settings, raw=raw))
     starts = snapshot.resumes_guest and manager.running(vmid) is None
     manager.gate.ask_participants(
         Operation(Kind.ROLLBACK, vmid, Origin.USER, starts_from=name if starts else "")
     )
 
     async def run(log: TaskLog) -> None:
-        filter = rolled_back_filter(ctx, snapshot.settings, manager.registry.config(vmid))
+        with manager.gate.going_back_to(vmid, name):
+            await go_back(log)
+        if start and not snapshot.resumes_guest:
+            await power.start(manager, vmid, who, log)
+
+    async def go_back(log: TaskLog) -> None:
+        present = manager.registry.config(vmid)
+        filter = rolled_back_filter(
+            ctx, present.settings if extras.disks_only else snapshot.settings, present
+        )
         for warning in filter.warnings:
             log.warn(warning)
         async with (
@@ -104,7 +116,5 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
             await snapshots.roll_back(
                 vmid, name, who=who, log=log, cards=filter.cards, disks_only=extras.disks_only
             )
-        if start and not snapshot.resumes_guest:
-            await power.start(manager, vmid, who, log)
 
     return Work(f"{config.type.tasks}rollback", str(vmid), run)

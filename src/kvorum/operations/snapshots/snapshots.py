@@ -22,7 +22,7 @@ import msgspec
 
 from kvorum.container.volumes import freezing
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
@@ -350,6 +350,8 @@ class Snapshots:
         self._manager.gate.check(Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER))
         config = self._registry.config(vmid)
         tree.snapshot(config, name)
+        if self._manager.gate.needs_snapshot(vmid, name):
+            raise GuestLocked(f"{config.label} is going back to snapshot '{name}'; wait until that has ended")
         return config
 
     async def delete(self, vmid: int, name: str, *, force: bool = False, who: str, log: TaskLog) -> None:

@@ -14,6 +14,7 @@ import logging
 import time
 from collections.abc import AsyncIterator
 
+from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import TICK_S, Reconciler
@@ -91,10 +92,14 @@ class Expiry:
                 log.debug("guest %d: its expired snapshots are deleted later: %s", vmid, error)
 
     async def _sweep(self, vmid: int) -> None:
-        for name in tree.names_of(self._manager.registry.config(vmid)):
-            snapshot = tree.snapshot(self._manager.registry.config(vmid), name)  # its note may have changed
+        registry, gate = self._manager.registry, self._manager.gate
+        for name, snapshot in tree.snapshots(registry.config(vmid)).items():
             is_due = 0 < snapshot.until <= time.time() and snapshot.step is None
-            if is_due and not await self._would_pause(vmid, snapshot):
+            if not is_due or await self._would_pause(vmid, snapshot):
+                continue
+            # The deletion must not wait behind a start, or behind a new note that keeps the snapshot.
+            await clock.pass_turn()  # an operation that waits for the mutex takes it
+            if gate.busy(vmid) is None and tree.snapshot(registry.config(vmid), name).until:
                 await self._snapshots.delete(vmid, name, who=ROOT, log=DaemonLog())
 
     async def _would_pause(self, vmid: int, snapshot: tree.Snapshot) -> bool:

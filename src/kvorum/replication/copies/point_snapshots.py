@@ -275,6 +275,8 @@ async def expire(
         return False
     async with manager.gate.hold(removal(vmid, stays_in_sync=not any(quick.values()))):
         for snapshot in (each for each in deletable() if each.name in quick):
+            if manager.gate.needs_snapshot(vmid, snapshot.name):
+                continue
             disks, name = await present_disks(manager, storages, vmid), snapshot.name
             await disks.delete(await _quick(storages, snapshot.disks), name, log)
             config = registry.config(vmid)
