@@ -79,6 +79,8 @@ class Reader:
         self._states: dict[tuple[int, str, str], tuple[str, dict[int, str]]] = {}
         """Each state's listing, and the disk of each of its marks. The state read longest ago is first."""
         self._jobs: dict[str, str] = {}
+        self._extras: set[str] = set()
+        """The restore points that go with the next run. Another remark may hide that later."""
         self.clones = 0
 
     def place(self, volume: str, node: str) -> str:
@@ -163,7 +165,9 @@ class Reader:
             self._jobs[name] = copy["job"]
         is_covered = has_job or "snapshot" in entry
         job = self._jobs.get(name, "") if is_covered and copy.get("remark") != "undo" else ""
-        is_expendable = copy.get("remark") in ("extra", "spare")
+        if copy.get("remark") == "extra":
+            self._extras.add(name)
+        is_expendable = name in self._extras or copy.get("remark") == "spare"
         holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable)
         marks = self._states[key][1] if key in self._states else {}
         return {replace(holding, mark=mark, key=disk) for mark, disk in marks.items()}
