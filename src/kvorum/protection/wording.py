@@ -36,7 +36,7 @@ SENTENCES = {
     "replica-alone": "on {node}, not in sync[ since {time}][, because {reason}]",
     "replica-none": "none",
     "replica-needless": "not needed, because no disk is local",
-    "replica-missing": "{node} has no complete copy",
+    "replica-missing": "{node} has no complete replica",
     "replica-offline": "on {node}, which is offline",
     "replica-unusable": "on {node}, not usable ({cause})",
     "replica-failing": "the job to {node} fails[; the replica is from {time}]",

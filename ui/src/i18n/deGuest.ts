@@ -248,15 +248,9 @@ export const deGuest: Shape<typeof enGuest> = {
     protected: "Sicherung anheften, damit nichts sie löscht",
     restore: "Wiederherstellen",
     shutDownAndRestore: "Herunterfahren und wiederherstellen",
-    detaches: (keys) =>
-      `Sicherungen lassen ${keys} aus: Die Daten bleiben erhalten, müssen aber eventuell neu angehängt werden.`,
-    losesSnapshots: (count) =>
-      count === 1 ? "Auch der Snapshot geht verloren." : `Auch die ${count} Snapshots gehen verloren.`,
     restoreOf: (when) => `Sicherung vom ${when} wiederherstellen`,
     vmid: "VM-ID",
     vmidHint: "Mit einer anderen ID wird eine neue VM erstellt.",
-    overwrites: (name) =>
-      `${name} bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren.`,
     ofAnother: (name) =>
       `Diese Sicherung stammt nicht von ${name}, sondern von einem anderen Gast mit derselben ID.`,
     replaces: (name) =>
@@ -274,7 +268,7 @@ export const deGuest: Shape<typeof enGuest> = {
     deleteText: "Die VM ändert sich nicht.",
   },
   replication: {
-    none: "Diese VM wird nicht repliziert. Fügen Sie einen Job hinzu, damit ein anderer Knoten eine aktuelle Kopie ihrer Festplatten hat.",
+    none: "Diese VM wird nicht repliziert. Fügen Sie einen Job hinzu, damit ein anderer Knoten ein aktuelles Replikat ihrer Festplatten hat.",
     add: "Hinzufügen",
     addOf: (name) => `${name} replizieren`,
     target: "Ziel",
@@ -300,7 +294,7 @@ export const deGuest: Shape<typeof enGuest> = {
         `Bei einem Failover gingen bis zu ${age} verloren. HA wartet daher, außer Sie erlauben das.`,
     },
     noTarget: "Es gibt keinen anderen Knoten ohne Replikat dieser VM.",
-    newest: "Neuester Wiederherstellungspunkt",
+    newest: "Neuestes Replikat",
     never: "noch keiner",
     ago: (age) => `vor ${age}`,
     schedule: "Zeitplan",
@@ -313,7 +307,7 @@ export const deGuest: Shape<typeof enGuest> = {
       hourly: "stündlich",
       daily: "täglich",
     },
-    scheduleHint: "Wie oft der Job einen Wiederherstellungspunkt anlegt.",
+    scheduleHint: "Wie oft der Job das Replikat aktualisiert.",
     rate: "Limit (MB/s)",
     rateHint: "Leer: so schnell, wie es das Netzwerk erlaubt.",
     states: {
@@ -330,16 +324,28 @@ export const deGuest: Shape<typeof enGuest> = {
     complete: "Das Replikat ist auf dem neuesten Stand.",
     behind: (age) => `Das Replikat liegt ${age} zurück.`,
     unusable: {
-      "no-point": "Das Ziel hat noch keinen Wiederherstellungspunkt.",
-      "other-target": "Die Wiederherstellungspunkte liegen auf einem früheren Ziel.",
+      "no-point": "Das Ziel hat noch kein Replikat.",
+      "other-target": "Das Replikat liegt auf einem früheren Ziel.",
       "target-off": "Das Ziel ist offline.",
       "lacks-disk": "Dem Replikat fehlt eine Festplatte.",
       "disk-replaced": "Eine Festplatte wurde nach dem letzten Lauf ersetzt oder verschoben.",
       "other-guest": "Das Replikat gehört zu einer früheren VM mit dieser ID.",
       "no-disks": "Die VM hat keine Festplatte, die repliziert wird.",
     },
-    kept: "Wiederherstellungspunkte",
-    keptHint: "So viele bleiben erhalten. Sie können die VM auf jeden zurücksetzen.",
+    kept: "Replikate aufbewahren",
+    histories: {
+      "keep-last=1": "nur das neueste",
+      "keep-hourly=3": "3 stündliche",
+      "keep-hourly=24": "24 stündliche",
+      "keep-hourly=24,keep-daily=7": "24 stündliche, 7 tägliche",
+    },
+    counted: "die der letzten Läufe",
+    count: "Anzahl der Läufe",
+    keeps: (history) => `behält ${history}`,
+    lastOnes: (count) => `die letzten ${count}`,
+    historyHint:
+      "Frühere Replikate brauchen Platz für alles, was der Gast überschreibt. Wird er knapp, bleiben notfalls nur das neueste und das älteste.",
+    keptHint: "So viele bleiben erhalten. Sie können die VM auf jedes zurücksetzen.",
     verify: "Prüfung",
     verifications: { "": "monatlich", weekly: "wöchentlich", never: "nie" },
     verifyHint:
@@ -355,11 +361,10 @@ export const deGuest: Shape<typeof enGuest> = {
       daily: "täglich",
       weekly: "wöchentlich",
     },
-    bootTestHint:
-      "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht die Test-VM danach.",
+    bootTestHint: "Das Ziel startet das neueste Replikat ohne Netzwerk und löscht die Test-VM danach.",
     freeze: "Dateisysteme für jeden Lauf einfrieren",
     freezeHint:
-      "Braucht den Gast-Agenten. Sonst gleicht ein Wiederherstellungspunkt einer Festplatte nach einem Stromausfall.",
+      "Braucht den Gast-Agenten. Sonst gleicht das Replikat einer Festplatte nach einem Stromausfall.",
     trim: "Trim",
     trims: { "": "nie", "03:00": "täglich um 03:00", "sun 03:00": "sonntags um 03:00" },
     trimHint:
@@ -378,7 +383,7 @@ export const deGuest: Shape<typeof enGuest> = {
     endsSync: "Bei einem Failover fehlt dann alles seit der letzten Replikation.",
     weakensHa:
       "HA braucht dieses Replikat. Nach einem Ausfall fehlt dem Gast dann alles, was er ab jetzt schreibt, oder er bleibt aus.",
-    removeText: "Das löscht auch die Kopie auf dem Zielknoten. Die VM ändert sich nicht.",
+    removeText: "Das löscht auch die Replikate des Jobs auf dem Zielknoten. Die VM ändert sich nicht.",
   },
   snapshots: {
     take: "Snapshot erstellen",
@@ -392,14 +397,9 @@ export const deGuest: Shape<typeof enGuest> = {
     formats: (disks) =>
       `${disks}: Dieses Format unterstützt keine Snapshots. Wandeln Sie es zuerst um. Die VM kann dabei laufen.`,
     convert: (disk) => `${disk} umwandeln`,
-    stops: (name) => `${name} wird vorher gestoppt.`,
-    rollbackText:
-      "Festplatten und Einstellungen der VM bekommen wieder diesen Stand. Alle späteren Änderungen gehen verloren.",
-    start: "VM danach starten",
     deleteText: "Die VM ändert sich nicht. Sie können sie nicht mehr auf diesen Snapshot zurücksetzen.",
-    words: { rollback: "Zurücksetzen", describe: "Beschreibung ändern", delete: "Löschen" },
+    words: { describe: "Beschreibung ändern", delete: "Löschen" },
     does: {
-      rollback: (name) => `Auf ${name} zurücksetzen`,
       describe: (name) => `${name} beschreiben`,
       delete: (name) => `${name} löschen`,
     },

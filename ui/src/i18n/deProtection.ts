@@ -15,7 +15,7 @@ export const deProtection: ProtectionText = {
     again: "Erneut versuchen",
     parts: { replica: "Replikat", ha: "Hochverfügbarkeit", backup: "Sicherung" },
     texts: {
-      replica: "Ein anderer Knoten hält eine Kopie der Disks.",
+      replica: "Ein anderer Knoten hält einen aktuellen Stand der Disks.",
       ha: "Fällt der Knoten der VM aus, startet sie auf einem anderen.",
       backup: "Sicherungen holen frühere Stände zurück, auch nach einem Versehen oder Angriff.",
     },
@@ -52,6 +52,7 @@ export const deProtection: ProtectionText = {
     noneLacks: "Das fehlt keinem dieser Gäste.",
     gets: (names) => `Für ${names}.`,
     spread: "auf die Knoten verteilen",
+    bestHistory: "je Gast passend",
     bestStorage: "je Gast das sicherste",
     retention: "Aufbewahren",
     retentions: {
@@ -74,6 +75,12 @@ export const deProtection: ProtectionText = {
       hint: "Der Job löscht, was er nicht mehr aufbewahrt, auch Sicherungen, die nicht von ihm stammen.",
     },
     warnings: {
+      "no-room-for-history": (node) =>
+        `Der Job behält keine früheren Replikate, weil auf ${node} der Platz für die doppelte Datenmenge fehlt.`,
+      "large-qcow2": (disks) =>
+        `Der Job behält 3 statt 24 stündliche Replikate. Nach einem Umzug kann das Löschen aus einer großen qcow2-Disk (${disks}) den Gast sekundenlang anhalten. Mit einem Thin-Pool oder ZFS passiert das nicht.`,
+      "no-history-yet": (version) =>
+        `Der Job behält keine früheren Replikate, weil einigen Knoten Kvorum ${version} fehlt. Aktualisieren Sie diese, und bearbeiten Sie dann den Job.`,
       "target-offline": (node) =>
         `Der bisherige Job kopiert nach ${node}, und dieser Knoten ist offline. Der Job bleibt bestehen.`,
       "no-majority": (node) =>
@@ -146,69 +153,48 @@ export const deProtection: ProtectionText = {
     silent: (storages) => `Diese Storages antworten nicht, ihre Sicherungen fehlen hier: ${storages}`,
   },
   recover: {
-    found: (node, time) => `${node} hat eine Kopie der Disks dieser VM, Stand ${time}.`,
+    found: (node, time) => `${node} hat ein Replikat dieser VM, Stand ${time}.`,
     noCopy:
       "Kein erreichbarer Knoten hat ein Replikat dieser VM. Gibt es eine Sicherung, stellen Sie sie unter Storage wieder her.",
-    fromCopy: (node) => `Aus der Kopie auf ${node} starten`,
-    title: (name, node) => `${name} auf ${node} starten?`,
-    submit: (node) => `Auf ${node} starten`,
-    copy: "Kopie",
-    losesNothing: "Das Replikat ist synchron. Die VM verliert keinen bestätigten Schreibzugriff.",
-    loses: (time, node) =>
-      `Die VM startet mit dem Stand ${time}. Was sie danach geschrieben hat, bleibt als weitere Kopie auf ${node}.`,
-    losesSnapshots: "Die VM verliert die Snapshots, die dieser Kopie fehlen.",
-    lacks: (disks) => `Der Kopie fehlen diese Disks: ${disks}.`,
+    fromCopy: (node) => `Aus dem Replikat auf ${node} starten`,
     notes: {
       present: "Das sind die aktuellen Disks der VM.",
       outdated:
-        "Die Kopie entstand vor einem Failover, einer Wiederherstellung oder einem Wechsel der Disks.",
-      foreign: "Die Kopie gehört zu einer früheren VM mit dieser ID.",
+        "Das Replikat entstand vor einem Failover, einer Wiederherstellung oder einem Wechsel der Disks.",
+      foreign: "Das Replikat gehört zu einer früheren VM mit dieser ID.",
       orphaned: "Die VM gibt es nicht mehr.",
       undo: "Die Disks vor dem Zurückgehen. Sie bleiben einen Tag.",
-      extra: "Der nächste Lauf ersetzt diese Kopie.",
-      "in-sync":
-        "Das Replikat ist synchron. Nur ein Klon verwendet stattdessen den letzten Wiederherstellungspunkt.",
+      extra: "Der nächste Lauf ersetzt dieses Replikat.",
+      "in-sync": "Das Replikat ist synchron. Ein Klon bekommt den Stand des letzten Laufs.",
       ahead: "Das Replikat war synchron. Wie lange nach diesem Zeitpunkt noch, ist unbekannt.",
-      spare:
-        "Die Kopie hat keine eigenen Daten und wird gelöscht, sobald der Knoten wieder ein Replikat hat.",
-      doubted: "Aufbewahrt, weil unklar ist, ob die aktuellen Disks von ihr abstammen.",
+      spare: "Es hat keine eigenen Daten und wird gelöscht, sobald der Knoten ein neues Replikat hat.",
+      doubted: "Aufbewahrt, weil unklar ist, ob die aktuellen Disks davon abstammen.",
       differs:
         "Aufbewahrt, weil eine Prüfung einen Unterschied gefunden hat. Bei einem synchronen Job kann Swapping im Gast harmlose Unterschiede verursachen.",
       undone:
         "Die VM hat diese Disks benutzt, bevor der Cluster zu einer älteren Konfiguration zurückkehrte.",
-      neglected: "Kein Job aktualisiert oder löscht diese Kopie.",
+      neglected: "Kein Job aktualisiert oder löscht dieses Replikat.",
     },
-    isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,
-    isOffText:
-      "Auf einem Knoten, der nur vom Netz getrennt ist, kann die VM noch laufen. Sie liefe dann doppelt.",
-    createsAgain: (time) =>
-      `Die VM wird neu angelegt, mit ihren Daten und Einstellungen vom ${time}. CD- und Cloud-init-Laufwerke bekommt sie nicht.`,
-    runs: "Die VM wird vorher heruntergefahren und danach wieder gestartet.",
-    stays: (node) => `VM auf ${node} lassen und nur die Disks zurücksetzen`,
-    rollback: "Zurücksetzen",
-    rollbackTitle: (name) => `${name} zurücksetzen?`,
-    rollbackText: (time) =>
-      `Die Disks bekommen wieder den Stand ${time}. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher für einen Tag als Wiederherstellungspunkt gespeichert.`,
   },
   copies: {
     origins: {
-      primary: "Primärkopie: die Disks der VM",
+      primary: "Die aktuellen Disks der VM",
       job: "Replikationsjob",
-      "former-job": "Früherer Replikationsjob",
-      "set-aside": "Beiseitegelegt",
-      failover: "Vor einem Failover",
+      "former-job": "Von einem früheren Job",
+      "set-aside": "Aufbewahrt",
+      failover: "Beim Failover zurückgeblieben",
       left: "Auf dem Knoten zurückgeblieben",
     },
     lacks: (disks) => `Ohne ${disks}.`,
     words: { clone: "Klonen", delete: "Löschen" },
-    cloneTitle: (node) => `Kopie auf ${node} klonen`,
+    cloneTitle: (node) => `Replikat auf ${node} klonen`,
     cloneText: (time) =>
-      `Die neue VM bekommt den Stand ${time} und kein Netzwerk. Die ursprüngliche VM und ihre Kopien ändern sich nicht.`,
+      `Die neue VM bekommt den Stand ${time} und kein Netzwerk. Die ursprüngliche VM und ihre Replikate ändern sich nicht.`,
     startClone: "Neue VM starten",
-    deleteTitle: (node) => `Kopie auf ${node} löschen?`,
-    deleteText: (time) => `Der Stand ${time} wird endgültig gelöscht. Die anderen Kopien bleiben.`,
-    unreplicated: "Diese Kopie kann Daten enthalten, die nie repliziert wurden.",
-    last: "Das ist vielleicht die letzte Kopie der VM, denn die VM ist gelöscht oder ihre Disks sind nicht erreichbar.",
+    deleteTitle: (node) => `Replikat auf ${node} löschen?`,
+    deleteText: (time) => `Der Stand ${time} wird endgültig gelöscht. Die anderen Replikate bleiben.`,
+    unreplicated: "Dieses Replikat kann Daten enthalten, die dem Gast fehlen.",
+    last: "Das ist vielleicht alles, was von der VM übrig ist, denn die VM ist gelöscht oder ihre Disks sind nicht erreichbar.",
     force: "Trotzdem löschen",
   },
   shutdown: {

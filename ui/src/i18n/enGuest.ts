@@ -243,15 +243,9 @@ export const enGuest = {
     protected: "Pin the backup, so that nothing deletes it",
     restore: "Restore",
     shutDownAndRestore: "Shut down and restore",
-    detaches: (keys: string) =>
-      `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
-    losesSnapshots: (count: number) =>
-      count === 1 ? "Its snapshot is lost too." : `Its ${count} snapshots are lost too.`,
     restoreOf: (when: string) => `Restore the backup of ${when}`,
     vmid: "VM ID",
     vmidHint: "With another ID, a new VM is created.",
-    overwrites: (name: string) =>
-      `${name} gets the settings and disks of the backup. Data written since then is lost.`,
     ofAnother: (name: string) => `This is not a backup of ${name}, but of another guest with the same ID.`,
     replaces: (name: string) =>
       `All data of ${name} is lost. The other guest's settings and data replace it.`,
@@ -269,7 +263,7 @@ export const enGuest = {
     deleteText: "The VM does not change.",
   },
   replication: {
-    none: "This VM is not replicated. Add a job to keep a recent copy of its disks on another node.",
+    none: "This VM is not replicated. Add a job to keep a recent replica of its disks on another node.",
     add: "Add",
     addOf: (name: string) => `Replicate ${name}`,
     target: "Target",
@@ -294,7 +288,7 @@ export const enGuest = {
       loses: (age: string) => `A failover would lose up to ${age}, so HA waits unless you allow that.`,
     },
     noTarget: "There is no other node without a replica of this VM.",
-    newest: "Newest restore point",
+    newest: "Newest replica",
     never: "none yet",
     ago: (age: string) => `${age} ago`,
     schedule: "Schedule",
@@ -307,7 +301,7 @@ export const enGuest = {
       hourly: "every hour",
       daily: "every day",
     },
-    scheduleHint: "How often the job makes a restore point.",
+    scheduleHint: "How often the job updates the replica.",
     rate: "Rate limit (MB/s)",
     rateHint: "Empty: as fast as the network allows.",
     states: {
@@ -324,15 +318,27 @@ export const enGuest = {
     complete: "The replica has everything.",
     behind: (age: string) => `The replica is ${age} behind.`,
     unusable: {
-      "no-point": "The target has no restore point yet.",
-      "other-target": "The restore points are on a former target.",
+      "no-point": "The target has no replica yet.",
+      "other-target": "The replica is on a former target.",
       "target-off": "The target is offline.",
       "lacks-disk": "The replica lacks a disk.",
       "disk-replaced": "A disk was replaced or moved after the last run.",
       "other-guest": "The replica belongs to an earlier VM with this ID.",
       "no-disks": "The VM has no disk to replicate.",
     },
-    kept: "Restore points to keep",
+    kept: "Replicas to keep",
+    histories: {
+      "keep-last=1": "only the newest",
+      "keep-hourly=3": "3 hourly",
+      "keep-hourly=24": "24 hourly",
+      "keep-hourly=24,keep-daily=7": "24 hourly, 7 daily",
+    },
+    counted: "those of the last runs",
+    count: "Number of runs",
+    keeps: (history: string) => `keeps ${history}`,
+    lastOnes: (count: number) => `the last ${count}`,
+    historyHint:
+      "Earlier replicas need space for what the guest overwrites. If space runs short, all but the newest and the oldest give way.",
     keptHint: "You can roll the VM back to each of them.",
     verify: "Verification",
     verifications: { "": "every month", weekly: "every week", never: "never" },
@@ -349,9 +355,9 @@ export const enGuest = {
       daily: "every day",
       weekly: "every week",
     },
-    bootTestHint: "The target starts the newest restore point without a network, then deletes the test VM.",
+    bootTestHint: "The target starts the newest replica without a network, then deletes the test VM.",
     freeze: "Freeze the file systems for each run",
-    freezeHint: "Needs the guest agent. Otherwise a restore point is like a disk after a power cut.",
+    freezeHint: "Needs the guest agent. Otherwise the replica is like a disk after a power cut.",
     trim: "Trim",
     trims: { "": "never", "03:00": "every day at 03:00", "sun 03:00": "Sundays at 03:00" },
     trimHint:
@@ -370,7 +376,7 @@ export const enGuest = {
     endsSync: "A failover then loses the writes since the last replication.",
     weakensHa:
       "HA needs this replica. After a failure, the guest then lacks all writes from now on, or stays off.",
-    removeText: "This also deletes the copy on the target node. The VM does not change.",
+    removeText: "This also deletes the job's replicas on the target node. The VM does not change.",
   },
   snapshots: {
     take: "Take snapshot",
@@ -384,13 +390,9 @@ export const enGuest = {
     formats: (disks: string) =>
       `${disks}: this format does not support snapshots. Convert it first. The VM can keep running.`,
     convert: (disk: string) => `Convert ${disk}`,
-    stops: (name: string) => `${name} is stopped first.`,
-    rollbackText: "The disks and settings of the VM return to this state. All later changes are lost.",
-    start: "Start the VM afterwards",
     deleteText: "The VM does not change. You can no longer go back to this snapshot.",
-    words: { rollback: "Go back", describe: "Edit description", delete: "Delete" },
+    words: { describe: "Edit description", delete: "Delete" },
     does: {
-      rollback: (name: string) => `Go back to ${name}`,
       describe: (name: string) => `Edit ${name}`,
       delete: (name: string) => `Delete ${name}`,
     },

@@ -11,7 +11,7 @@ export const enProtection = {
     again: "Try again",
     parts: { replica: "Replica", ha: "High availability", backup: "Backup" },
     texts: {
-      replica: "Another node keeps a copy of the disks.",
+      replica: "Another node keeps a recent state of the disks.",
       ha: "If the VM's node fails, the VM starts on another node.",
       backup: "Backups bring back earlier states, also after a mistake or an attack.",
     },
@@ -47,6 +47,7 @@ export const enProtection = {
     noneLacks: "None of these guests lacks it.",
     gets: (names: string) => `For ${names}.`,
     spread: "spread over the nodes",
+    bestHistory: "what suits each guest",
     bestStorage: "the safest for each guest",
     retention: "Backups to keep",
     retentions: {
@@ -68,6 +69,12 @@ export const enProtection = {
       hint: "The job deletes what it no longer keeps, also backups that it has not made.",
     },
     warnings: {
+      "no-room-for-history": (node: string) =>
+        `The job keeps no earlier replicas, because ${node} has no room for twice the disks' data.`,
+      "large-qcow2": (disks: string) =>
+        `The job keeps 3 hourly replicas instead of 24. After a move, deleting one from a large qcow2 disk (${disks}) can pause the guest for seconds. A thin pool or ZFS avoids that.`,
+      "no-history-yet": (version: string) =>
+        `The job keeps no earlier replicas, because some nodes lack Kvorum ${version}. Update them, and then edit the job.`,
       "target-offline": (node: string) =>
         `The present job copies to ${node}, which is offline. That job stays.`,
       "no-majority": (node: string) =>
@@ -142,65 +149,47 @@ export const enProtection = {
       `These storages don't answer, so their backups are missing here: ${storages}`,
   },
   recover: {
-    found: (node: string, time: string) => `${node} has a copy of this VM's disks, as of ${time}.`,
+    found: (node: string, time: string) => `${node} has a replica of this VM, as of ${time}.`,
     noCopy:
       "No node that is online has a replica of this VM. If it has a backup, restore that under Storage.",
-    fromCopy: (node: string) => `Start from the copy on ${node}`,
-    title: (name: string, node: string) => `Start ${name} on ${node}?`,
-    submit: (node: string) => `Start on ${node}`,
-    copy: "Copy",
-    losesNothing: "The replica is in sync, so the VM loses no write that it has flushed.",
-    loses: (time: string, node: string) =>
-      `The VM starts with its data as of ${time}. What it wrote later stays on ${node}, as another copy.`,
-    losesSnapshots: "The VM loses the snapshots that this copy lacks.",
-    lacks: (disks: string) => `The copy lacks these disks: ${disks}.`,
+    fromCopy: (node: string) => `Start from the replica on ${node}`,
     /** The server's remarks about a copy, by their codes. */
     notes: {
       present: "These are the VM's present disks.",
-      outdated: "The copy is from before a failover, a restore or a change of disks.",
-      foreign: "The copy belongs to an earlier VM with this ID.",
+      outdated: "The replica is from before a failover, a restore or a change of disks.",
+      foreign: "The replica belongs to an earlier VM with this ID.",
       orphaned: "The VM no longer exists.",
       undo: "The disks before going back. They stay for a day.",
-      extra: "The next run replaces this copy.",
-      "in-sync": "The replica is in sync. Only a clone uses its last restore point instead.",
+      extra: "The next run replaces this replica.",
+      "in-sync": "The replica is in sync. A clone gets the data of the job's last run.",
       ahead: "The replica was in sync. It is unknown how long after this time.",
-      spare: "The copy has no data of its own, and goes when this node has a replica again.",
+      spare: "It has no data of its own, and goes when this node has a new replica.",
       doubted: "Kept, because the present disks are not known to descend from it.",
       differs:
         "Kept, because a verification has found a difference. With a synchronous job, swapping in the guest can cause harmless ones.",
       undone: "The VM used these disks before the cluster went back to an older configuration.",
-      neglected: "No job updates or deletes this copy.",
+      neglected: "No job updates or deletes this replica.",
     } as Labels,
-    isOff: (nodes: string, count: number) => `${nodes} ${count === 1 ? "is" : "are"} switched off`,
-    isOffText: "A node that is only cut off may still run the VM. The VM would then run twice.",
-    createsAgain: (time: string) =>
-      `The VM is created again, with its data and settings as of ${time}. It gets no CD drive and no cloud-init drive.`,
-    runs: "The VM is shut down first, and started afterwards.",
-    stays: (node: string) => `Keep the VM on ${node}, and only roll its disks back`,
-    rollback: "Go back",
-    rollbackTitle: (name: string) => `Roll ${name} back?`,
-    rollbackText: (time: string) =>
-      `The disks return to their state of ${time}. Its settings and snapshots stay. The present state is first saved as a restore point, for a day.`,
   },
   copies: {
     origins: {
-      primary: "Primary: the VM's disks",
+      primary: "The VM's present disks",
       job: "Replication job",
-      "former-job": "Former replication job",
-      "set-aside": "Set aside",
-      failover: "Before a failover",
+      "former-job": "Left by a former job",
+      "set-aside": "Kept",
+      failover: "Left by a failover",
       left: "Left on this node",
     },
     lacks: (disks: string) => `Lacks ${disks}.`,
     words: { clone: "Clone", delete: "Delete" },
-    cloneTitle: (node: string) => `Clone the copy on ${node}`,
+    cloneTitle: (node: string) => `Clone the replica on ${node}`,
     cloneText: (time: string) =>
-      `The new VM gets the data as of ${time}, and no network. The original VM and its copies don't change.`,
+      `The new VM gets the data as of ${time}, and no network. The original VM and its replicas don't change.`,
     startClone: "Start the new VM",
-    deleteTitle: (node: string) => `Delete the copy on ${node}?`,
-    deleteText: (time: string) => `This deletes the data as of ${time} for good. The other copies stay.`,
-    unreplicated: "This copy may have data that was never replicated.",
-    last: "This may be the last copy of the VM, because the VM is gone, or its own disks can't be reached.",
+    deleteTitle: (node: string) => `Delete the replica on ${node}?`,
+    deleteText: (time: string) => `This deletes the data as of ${time} for good. The other replicas stay.`,
+    unreplicated: "This replica may have data that the guest lacks.",
+    last: "This may be all that is left of the VM, because the VM is gone, or its own disks can't be reached.",
     force: "Delete it anyway",
   },
   shutdown: {

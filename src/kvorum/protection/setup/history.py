@@ -68,7 +68,7 @@ class Histories:
         needs, node = replica.needs(), replica.target
         if not all(self._fits(place, size) for place, size in needs.items()):
             message = (
-                f"the job keeps no earlier replicas, because {node} has no room for a second copy of the "
+                f"the job keeps no earlier replicas, because {node} has no room for twice the "
                 "disks' data; free some space there, or set 'prune-points' yourself"
             )
             return NEWEST, [Caution(code="no-room-for-history", message=message, value=node)]
