@@ -264,8 +264,32 @@ async def test_a_loss_needs_the_digest_of_the_plan_that_names_it(three_nodes):
         await nodes.call("POST", PATH, {"state": "one", "digest": harmless["digest"]})
     with pytest.raises(ParameterError, match="All later changes are lost"):
         await nodes.call("POST", PATH, {"state": "one"})
+    with pytest.raises(ParameterError, match="has no snapshots"):
+        await go_back(nodes, "one", keep=1)
     await go_back(nodes, "one")
     assert tree.names_of(nodes.config(100)) == ["one"]
+
+
+@pytest.mark.parametrize("keep", [0, 1])
+async def test_replicas_from_before_a_restore_outlast_a_migration_to_their_node(three_nodes, keep):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    backup = await back_up(nodes)
+    await nodes.write(100, 1)
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    point = (await entries(nodes, kind="restore-point"))[0]["id"]
+    await nodes.write(100, 2)
+    _, first = await go_back(nodes, point)
+    await go_back(nodes, backup, keep=keep)
+    await nodes.run_replication(100)
+    options = {"target": "n2", "online": 1, "with-local-disks": 1}
+    assert "lost" not in (await nodes.run("POST", f"{nodes.vm(100)}/migrate", options)).log
+    await nodes.run_replication(100)
+    await go_back(nodes, point)
+    assert nodes.read(100) == 1
+    await undo(nodes, first)
+    assert nodes.read(100) == 2
 
 
 async def test_each_way_needs_the_rights_of_its_operation(three_nodes):

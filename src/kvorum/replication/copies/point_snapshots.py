@@ -187,7 +187,8 @@ def across_migration(
     ]
     for point in usable:
         note = _note(point, job.id, expires=True)
-        arriving.append(_as_snapshot(point, config, note, arriving[-1].name if arriving else ""))
+        former = _former_volumes(point, replica, config) if replica else {}
+        arriving.append(_as_snapshot(point, config, former, note, arriving[-1].name if arriving else ""))
         for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
         for key in sorted(point.disks.keys() - config.disks.keys()):
@@ -208,7 +209,8 @@ def across_migration(
 
 
 def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Request) -> bool:
-    """Returns whether the guest's disks on the target will have a restore point's snapshot."""
+    """Returns whether the guest's volumes on the target will have a restore point's snapshot."""
+    former = _former_volumes(point, replica, config)
     newest = replica.newest.disks if replica.newest is not None else {}
     then, keys = parse_config(config.vmid, point.config).disks, point.disks.keys() & config.disks.keys()
     copied = {disk.key for disk in request.disks if not disk.shared}
@@ -218,16 +220,32 @@ def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Re
             return key in then and then[key].options.get("efitype") == config.disks[key].options.get(
                 "efitype"
             )
-        return key in request.copies and point.disks[key] == newest.get(key)
+        return key in former or (key in request.copies and point.disks[key] == newest.get(key))
 
     return bool(keys) and all(map(has, keys))
 
 
-def _as_snapshot(point: Point, config: GuestConfig, note: str, parent: str) -> tree.Snapshot:
-    """Returns a restore point as a snapshot of the guest's present disks. It leaves out all other disks."""
+def _former_volumes(point: Point, replica: Replica, config: GuestConfig) -> dict[str, str]:
+    """Returns a restore point's volumes that other ones have replaced, as after a restore, by key.
+
+    The guest takes them over under their names. So none may have the name of a volume that migrates.
+    """
+    newest = replica.newest.disks.values() if replica.newest is not None else ()
+    taken = {*newest, *(ref.disk.file for ref in volume_references(config))}
+    return {key: name for key, name in point.disks.items() if name not in taken and key not in STATE_DISKS}
+
+
+def _as_snapshot(
+    point: Point, config: GuestConfig, former: Mapping[str, str], note: str, parent: str
+) -> tree.Snapshot:
+    """Returns a restore point as a snapshot of the guest's disks, or of their ``former`` volumes.
+
+    It leaves out all other disks.
+    """
     then = parse_config(config.vmid, point.config)
+    volumes = {key: disk.file for key, disk in config.disks.items()} | {**former}
     disks = {
-        key: str(Disk(config.disks[key].file, {k: v for k, v in disk.options.items() if k != "format"}))
+        key: str(Disk(volumes[key], {k: v for k, v in disk.options.items() if k != "format"}))
         for key, disk in then.disks.items()
         if key in point.disks and key in config.disks
     }
