@@ -42,7 +42,10 @@ _TIMELINE = {
     "place": {"description": "Act on a backup only on this node or storage."},
     "newid": {"type": "integer", "description": "The clone's id. Default: the next free one."},
     "storage": {"description": "The storage for the disks of a backup, or of a snapshot's clone."},
-    "start": {"type": "boolean", "description": "Start the guest after going back. Default: if it ran."},
+    "start": {
+        "type": "boolean",
+        "description": "Start it afterwards. Default: if it ran, or its node is lost.",
+    },
     "keep": {"type": "boolean", "description": "Keep the present state for a day. Default: if possible."},
     "source-is-off": {"type": "boolean", "description": "Confirm that the guest's lost node is off."},
     "force": {"type": "boolean", "description": "Delete a copy even if it may be the guest's last one."},

@@ -36,8 +36,10 @@ class PlanParameters(Parameters):
     state: str = Field(description="The id of an entry in the guest's timeline, or a backup's volume id.")
     place: str | None = Field(None, description="Read the state on this node or storage.")
     storage: StorageName | None = Field(None, description="The storage for the disks of a backup.")
-    keep: Boolean = Field(True, description="Keep the present state for a day, so that you can undo this.")
-    start: Boolean | None = Field(None, description="Start the guest afterwards. Default: if it runs.")
+    keep: Boolean | None = Field(None, description="Keep the present state for a day. Default: if possible.")
+    start: Boolean | None = Field(
+        None, description="Start the guest afterwards. Default: if it runs, or if its node is lost."
+    )
     source_is_off: Boolean = Field(
         False, alias="source-is-off", description="Confirm that the nodes in 'confirm_off' are switched off."
     )

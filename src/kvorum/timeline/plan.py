@@ -74,7 +74,7 @@ _SENTENCES = {
     Code.FORMER_STORAGES: "Its disks go to the storages that they had then, unless you add --storage.",
     Code.READ_FROM: "It is restored from {names}; --place chooses another of the backup's places.",
     Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
-    Code.DETACHED: "The snapshot lacks {names}: that data stays as an unused disk.",
+    Code.DETACHED: "The disk that is {names} now stays as an unused disk.",
     Code.UNCHANGED: "The data of {names} stays as it is now.",
     Code.PENDING: "Its pending changes to {names} are dropped.",
     Code.SHUT_DOWN: "It is shut down first.",
@@ -146,7 +146,8 @@ class Wishes:
     state: str
     place: str | None = None
     storage: str | None = None
-    keep: bool = True
+    keep: bool | None = None
+    """Without a wish, the present state is kept if that is possible."""
     start: bool | None = None
     source_is_off: bool = False
 
@@ -216,13 +217,15 @@ def _obstacle(entry: Entry) -> str:
 
 
 def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) -> Plan:
-    """Returns the plan."""
+    """Returns the plan. Raises ``ParameterError`` if the caller insists on keeping what can't be kept."""
+    if wishes.keep and facts.obstacle is not None:
+        raise ParameterError({"keep": f"{facts.obstacle.text} To accept that, leave out --keep"})
     entry, way = target.entry, target.way
-    start = facts.runs or wishes.source_is_off or bool(facts.to_confirm)
+    start = facts.runs or (way == "switch" and wishes.source_is_off) or bool(facts.to_confirm)
     start = start if wishes.start is None else wishes.start
     has_choice = facts.config is not None and way != "switch" and facts.obstacle is None
     has_choice = has_choice and not facts.is_old  # 0.5 always saves the disks for a replica
-    keep = wishes.keep if has_choice else None
+    keep = wishes.keep is not False if has_choice else None
     loses, effects = _present_state(way, keep, facts)
     if way == "snapshot":
         more = _of_snapshot(entry, facts)

@@ -19,7 +19,7 @@ export interface Wishes {
   state: string;
   place?: string;
   storage?: string | undefined;
-  keep?: 0 | 1;
+  keep?: 0 | undefined;
   start?: 0 | 1;
 }
 

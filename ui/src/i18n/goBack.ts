@@ -19,7 +19,7 @@ const enSentences: Sentences = {
   "former-storages": () => "Its disks go to the storages that they had then.",
   "read-from": (place) => `It is restored from ${place}.`,
   "left-out": (keys) => `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
-  detached: (keys) => `The snapshot lacks ${keys}: that data stays as an unused disk.`,
+  detached: (keys) => `The disk that is ${keys} now stays as an unused disk.`,
   unchanged: (keys) => `The data of ${keys} stays as it is now.`,
   pending: (keys) => `Its pending changes to ${keys} are dropped.`,
   "shut-down": () => "It is shut down first.",
@@ -84,7 +84,7 @@ const de: typeof en = {
     "read-from": (place) => `Die Sicherung wird von ${place} gelesen.`,
     "left-out": (keys) =>
       `Sicherungen lassen ${keys} aus. Diese Daten bleiben, müssen aber vielleicht neu angeschlossen werden.`,
-    detached: (keys) => `Dem Snapshot fehlt ${keys}. Diese Daten bleiben als unbenutzte Disk.`,
+    detached: (keys) => `Die jetzige Disk ${keys} bleibt als unbenutzte Disk erhalten.`,
     unchanged: (keys) => `Die Daten von ${keys} bleiben, wie sie jetzt sind.`,
     pending: (keys) => `Die ausstehenden Änderungen an ${keys} werden verworfen.`,
     "shut-down": () => "Der Gast wird vorher heruntergefahren.",

@@ -87,8 +87,8 @@ export function GoBackDialog({ vmid, guest, wishes, children, more, onClose }: P
         <CheckField
           id="keep"
           label={g.keep}
-          checked={Boolean(wanted.keep ?? plan.keep)}
-          onChange={(on) => choose({ keep: on ? 1 : 0 })}
+          checked={wanted.keep !== 0}
+          onChange={(on) => choose({ keep: on ? undefined : 0 })}
         />
       )}
       {plan?.start !== undefined && (
