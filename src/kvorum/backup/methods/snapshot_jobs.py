@@ -32,12 +32,14 @@ from kvorum.interface import (
     Parameters,
     Privilege,
     Schedule,
+    SchemaPattern,
     Where,
     Work,
     method,
 )
 from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
+from kvorum.storage import prune
 from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import need_feature
 from kvorum.tasks.schedule import enabled
@@ -47,6 +49,7 @@ _JOBS = "/kvorum/snapshot-jobs"
 _ON_NODE = "/kvorum/nodes/{node}/snapshot-jobs/{id}"
 _AUDIT, _MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
 _SNAPSHOT = AllOf((_MODIFY, Privilege("/vms", "VM.Snapshot")))
+_ID = "[A-Za-z][A-Za-z0-9-]{0,23}"
 _DEFAULTS = {"schedule": "hourly", RULES_KEY: retention.DEFAULT_RULES}
 _JOB_OF_SNAPSHOT = re.compile(rf"^{EXPIRY}: \S+,job=(\S+)$", re.MULTILINE)
 
@@ -57,7 +60,7 @@ def _check_rules(text: str) -> str:
 
 
 def _check_id(text: str) -> str:
-    if not re.fullmatch(r"[A-Za-z][A-Za-z0-9-]{0,23}", text):
+    if not re.fullmatch(_ID, text):
         raise ValueError("use 1 to 24 letters, digits and '-', with a letter first")
     if text.startswith(("replica", "zfs-auto-snap")):
         raise ValueError(
@@ -67,7 +70,7 @@ def _check_id(text: str) -> str:
 
 
 class JobId(Parameters):
-    id: Annotated[str, AfterValidator(_check_id)] = Field(
+    id: Annotated[str, AfterValidator(_check_id), SchemaPattern(_ID)] = Field(
         description="The job's name, with which the names of its snapshots begin."
     )
 
@@ -78,7 +81,7 @@ class JobSettings(JobId):
     exclude: Vmids | None = Field(None, description="Take snapshots of all guests except these.")
     pool: str | None = Field(None, description="Take snapshots of the guests in this pool.")
     schedule: Schedule | None = Field(None, description="When the job runs. A new job runs hourly.")
-    prune_snapshots: Annotated[str, AfterValidator(_check_rules)] | None = Field(
+    prune_snapshots: Annotated[str, AfterValidator(_check_rules), SchemaPattern(prune.FORM)] | None = Field(
         None,
         alias="prune-snapshots",
         description=(

@@ -40,7 +40,7 @@ class Obstacles:
                 "Take it out of the job. Its replica can keep the history instead: "
                 "pvesr update JOB --prune-points keep-hourly=24"
             )
-            return _problem("snapshot-job-synchronous", config, job, reason, remedy)
+            return Problem("snapshot-job-synchronous", *_left_out(config, job, reason, remedy))
         qcow2_bytes = 0
         for key, disk in tree.disks(config).items():
             taken_by = None
@@ -53,7 +53,7 @@ class Obstacles:
                     "Convert that disk to qcow2, or move it to LVM-thin or ZFS. "
                     "Otherwise take the guest out of the job."
                 )
-                return _problem("snapshot-job-unsupported", config, job, reason, remedy, drive=key)
+                return Problem("snapshot-job-unsupported", *_left_out(config, job, reason, remedy, drive=key))
             if taken_by is SnapshotBy.QEMU and key not in STATE_DISKS:
                 qcow2_bytes += parse_size(disk.options.get("size", "0"))
         if qcow2_bytes > MAX_QCOW2_GIB << 30:
@@ -62,7 +62,9 @@ class Obstacles:
                 "Move its disks to LVM-thin or ZFS. "
                 "Otherwise take it out of the job, and back it up hourly to a restic storage."
             )
-            return _problem("snapshot-job-large-disks", config, job, reason, remedy, limit=MAX_QCOW2_GIB)
+            return Problem(
+                "snapshot-job-large-disks", *_left_out(config, job, reason, remedy, limit=MAX_QCOW2_GIB)
+            )
         return None
 
     async def full_storages(self, configs: Iterable[GuestConfig]) -> set[str]:
@@ -84,7 +86,9 @@ def no_space(config: GuestConfig, job: str, full: Set[str]) -> Problem | None:
         return None
     reason = f"storage '{name}' is at least {FULL_PERCENT} % full"
     remedy = "Free some space there, or let the job keep fewer snapshots."
-    return _problem("snapshot-job-no-space", config, job, reason, remedy, storage=name, limit=FULL_PERCENT)
+    return Problem(
+        "snapshot-job-no-space", *_left_out(config, job, reason, remedy, storage=name, limit=FULL_PERCENT)
+    )
 
 
 def _storages_of(config: GuestConfig) -> set[str]:
@@ -94,7 +98,9 @@ def _storages_of(config: GuestConfig) -> set[str]:
 def long_busy(config: GuestConfig, job: str) -> Problem:
     """Returns the entry for a guest that the job has been waiting for since yesterday."""
     remedy = f"Look at its tasks. If none is running, run '{config.type.command} unlock {config.vmid}'."
-    return _problem("snapshot-job-waiting", config, job, "it has been busy or locked for a day", remedy)
+    return Problem(
+        "snapshot-job-waiting", *_left_out(config, job, "it has been busy or locked for a day", remedy)
+    )
 
 
 def failed(config: GuestConfig, job: str, reason: str) -> Problem:
@@ -109,9 +115,10 @@ def failed(config: GuestConfig, job: str, reason: str) -> Problem:
     )
 
 
-def _problem(
-    code: str, config: GuestConfig, job: str, reason: str, remedy: str, **values: str | int
-) -> Problem:
+def _left_out(
+    config: GuestConfig, job: str, reason: str, remedy: str, **values: str | int
+) -> tuple[Severity, Object, str, str, dict[str, str | int]]:
+    """Returns all fields of a ``Problem`` but its code."""
     message = f"Snapshot job {job} leaves out {config.label}: {reason}."
     values |= {"vmid": config.vmid, "job": job}
-    return Problem(code, Severity.WARNING, Object.guest(config.vmid), message, remedy, values)
+    return Severity.WARNING, Object.guest(config.vmid), message, remedy, values
