@@ -137,8 +137,9 @@ async def test_a_disk_on_zfs_gets_its_new_name(
 ) -> None:
     handed = []
 
-    async def hand_over(_: ZfsPoolStorage, volume: VolumeId, vmid: int) -> None:
+    async def hand_over(_: ZfsPoolStorage, volume: VolumeId, vmid: int, rest: str) -> VolumeId:
         handed.append((str(volume), vmid))
+        return VolumeId.parse(new)
 
     monkeypatch.setattr(ZfsPoolStorage, "hand_over", hand_over)
     old, new = name.format(200), name.format(201)
@@ -211,14 +212,17 @@ async def _cut(node: Node, plan: Renumbering, moment: int) -> bool:
     """Renumbers the guests, and cuts the power at step ``moment``. Returns whether that step was reached."""
     steps_left = moment
 
-    class Cut(Storages):
-        def of(self, volume):  # type: ignore[no-untyped-def]
-            nonlocal steps_left
-            if steps_left == 0:
-                raise PowerCut
-            steps_left -= 1
-            return super().of(volume)
+    storages = Storages(node.store, node.paths, ())
+    rename = storages.volumes.rename
 
+    async def cut_rename(*args, **more):  # type: ignore[no-untyped-def]
+        nonlocal steps_left
+        if steps_left == 0:
+            raise PowerCut
+        steps_left -= 1
+        return await rename(*args, **more)
+
+    storages.volumes.rename = cut_rename  # type: ignore[method-assign]
     original = node.store.transact
 
     async def transact(*args: object, **more: object) -> int:
@@ -232,7 +236,7 @@ async def _cut(node: Node, plan: Renumbering, moment: int) -> bool:
 
     node.store.transact = transact  # type: ignore[method-assign]
     try:
-        await carry_out(plan, node.store, Cut(node.store, node.paths, ()))
+        await carry_out(plan, node.store, storages)
     except PowerCut:
         return True
     finally:

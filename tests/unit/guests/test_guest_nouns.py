@@ -31,12 +31,13 @@ EXCEPTIONS = {
     "the self-test makes only VMs": "selftest/",
     "programs parse these lines": "backup/vzdump/job backup/vzdump/targets node/methods/index",
     "``Attachment.explaining`` or ``primary.about`` puts in the guest's name": """
-        qemu/ core/guest_errors container/volumes/attachment:explaining replication/copies/record
-        replication/copies/primary:about""",
+        qemu/ core/guest_errors container/volumes/attachment:explaining replication/records/record
+        replication/records/primary:about""",
     "only VMs have synchronous replicas and boot tests": """
         replication/sync/ replication/methods/jobs replication/copies/promotion:_check_in_sync
         replication/copies/recovery:_switch_to replication/transfer/target:_check_run
-        replication/transfer/target:resume_session notifications/wording""",
+        replication/transfer/target:resume_session replication/transfer/session_host
+        replication/records/obstacles replication/records/reports notifications/wording""",
     "only VMs save or migrate their memory": """
         operations/snapshots/memory operations/snapshots/snapshots:roll_back ha/requests/managed:check
         operations/migration/departure operations/migration/outgoing:check_qemu_allows
@@ -53,7 +54,7 @@ EXCEPTIONS = {
         guests/claims:waiting_for guests/claims:check_no_vm_waits""",
     "no guest has the id, or the message is about no single guest": """
         operations/leftovers operations/methods/cluster_bulk protection/setup/planning:guest problems/cluster
-        replication/copies/guard:_disown_copies replication/jobs/checks""",
+        replication/copies/guard:_disown_copies replication/methods/checks""",
     "only an id is known": """
         storage/disks storage/renames storage/kinds/network/directory server/serve cluster/join/vmid_remap
         cluster/methods/joining operations/methods/incoming:_request""",

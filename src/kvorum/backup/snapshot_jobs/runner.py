@@ -63,7 +63,7 @@ class SnapshotJobs(Participant):
         states = LocalJobStateStore(folder / "schedule.json")
         self.scheduler = Scheduler(self._store, JOB_TYPE, states, self._mark_due, repeat_missed=True)
         self._worker = Reconciler("snapshot jobs' guests", self._step, on=[self._store.on_files(FILE)])
-        self._begins_at = clock.now() + START_DELAY_S
+        self._begins_at = 0.0
         self._one_run = asyncio.Lock()
         self.changed = Signal()
         """Tells that ``problems`` may have another result."""
@@ -71,6 +71,7 @@ class SnapshotJobs(Participant):
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Follow the jobs' schedules while the context is open."""
+        self._begins_at = clock.now() + START_DELAY_S
         async with reconciler.running(self.scheduler.reconciler, self._worker):
             yield
 

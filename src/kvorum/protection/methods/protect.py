@@ -44,7 +44,7 @@ from kvorum.protection.setup.model import (
 from kvorum.protection.setup.planning import NODE_PATH, plan_for
 from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.protection.setup.survey import Survey, survey
-from kvorum.replication.methods.job_list import PrunePoints
+from kvorum.replication.records.retention import normalized
 from kvorum.storage import Storages, prune
 from kvorum.store.node_versions import need_feature
 from kvorum.tasks import TaskRunner
@@ -81,8 +81,10 @@ class ProtectParameters(Parameters):
     replica_schedule: Schedule = Field(
         REPLICA_SCHEDULE, alias="replica-schedule", description="When new replication jobs run."
     )
-    prune_points: PrunePoints = Field(
+    prune_points: Annotated[str | None, AfterValidator(normalized), SchemaPattern(prune.FORM)] = Field(
         None,
+        alias="prune-points",
+        max_length=256,
         description=(
             "The replicas that a new job keeps, by rules such as keep-hourly=24. keep-last=1 keeps only the "
             "newest. Default: hourly ones for a day if they fit, and fewer of a large qcow2 disk."

@@ -21,10 +21,11 @@ from kvorum.interface import (
     Schedule,
     method,
 )
-from kvorum.interface.formats import ScheduleOrNever
+from kvorum.interface.formats import ScheduleOrNever, SchemaPattern
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.records.config import FILE, GUARDS
-from kvorum.replication.records.retention import MAX_POINTS, Retention
+from kvorum.replication.records.retention import MAX_POINTS, normalized
+from kvorum.storage import prune
 from kvorum.store import Store
 
 Row = dict[str, object]
@@ -62,10 +63,6 @@ Points = Annotated[
 ]
 
 
-def _rules(text: str | None) -> str | None:
-    return None if text is None else str(Retention.parse(text))
-
-
 PrunePoints = Annotated[
     str | None,
     Field(
@@ -76,7 +73,8 @@ PrunePoints = Annotated[
             "'points'. When space runs short, the middle points give way."
         ),
     ),
-    AfterValidator(_rules),
+    AfterValidator(normalized),
+    SchemaPattern(prune.FORM),
 ]
 Mode = Annotated[
     Literal["async", "sync"] | None,

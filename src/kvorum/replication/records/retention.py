@@ -81,6 +81,11 @@ class Retention:
 ONE_POINT = Retention.last(1)
 
 
+def normalized(text: str | None) -> str | None:
+    """Returns the option ``prune-points`` in its stored form. Raises ``ValueError``."""
+    return None if text is None else str(Retention.parse(text))
+
+
 def _local(at: float) -> datetime.datetime:
     return datetime.datetime.fromtimestamp(at)
 
