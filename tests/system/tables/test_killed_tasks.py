@@ -125,6 +125,8 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/copies/{vmid}/recover": "its volumes are recorded first, then as take-over",
     "POST /kvorum/copies/{vmid}/recover": "the same task as the method with a node in its path",
     "POST /kvorum/guests/{vmid}/go-back": "a snapshot, then a rollback or a restore; not killed as one yet",
+    "POST /kvorum/nodes/{node}/snapshot-jobs/{id}/run": "ordinary snapshots and deletions, which are killed",
+    "DELETE /kvorum/nodes/{node}/snapshot-jobs/{id}/snapshots": "ordinary deletions, which are killed",
     "POST /kvorum/copies/{vmid}/clone": "recorded like a clone, which is killed",
     "DELETE /kvorum/copies/{vmid}": "the copy's record lists its volumes until they are gone",
     "POST /kvorum/nodes/{node}/replicas/{id}/clone": "recorded like a clone, which is killed",
