@@ -37,10 +37,11 @@ from large_disks import at_rest
 from sync_world import World
 from three_nodes import until
 
-BLOCK, WRITTEN_BYTES, IDLE_S = 4096, 64 << 20, 3.0
+BLOCK, IDLE_S = 4096, 3.0
+OFFSETS = range(0, 64 << 20, BLOCK)
 
 
-def slowest_write_ms(path: Path, done: threading.Event, pause_s: float) -> float:
+def slowest_write_ms(path: Path, done: threading.Event, pause_s: float, offsets: range) -> float:
     """Write to random blocks of the guest's device, through its spare monitor, until ``done`` is set."""
     slowest_s = 0.0
     with socket.socket(socket.AF_UNIX) as connection, connection.makefile() as lines:
@@ -54,16 +55,16 @@ def slowest_write_ms(path: Path, done: threading.Event, pause_s: float) -> float
         execute("qmp_capabilities", {})
         while not done.wait(pause_s):
             started = time.perf_counter()
-            for request in (f"write -q {random.randrange(0, WRITTEN_BYTES, BLOCK)} {BLOCK}", "flush"):
+            for request in (f"write -q {random.choice(offsets)} {BLOCK}", "flush"):
                 execute("human-monitor-command", {"command-line": f'qemu-io -d scsi0 "{request}"'})
             slowest_s = max(slowest_s, time.perf_counter() - started)
     return round(slowest_s * 1000, 1)
 
 
-async def stall_ms(world: World, work: Awaitable[object], pause_s: float) -> float:
+async def stall_ms(monitor: Path, work: Awaitable[object], pause_s: float, offsets: range = OFFSETS) -> float:
     """Returns the slowest write of the guest during some work, and in the second after it."""
-    path, done = world.cluster["n1"].paths.guests_run / "100.mon", threading.Event()
-    writing = asyncio.create_task(asyncio.to_thread(slowest_write_ms, path, done, pause_s))
+    done = threading.Event()
+    writing = asyncio.create_task(asyncio.to_thread(slowest_write_ms, monitor, done, pause_s, offsets))
     try:
         await work
         await asyncio.sleep(1.0)
@@ -89,9 +90,9 @@ async def measure(world: World, gib: float, pause_s: float) -> None:
     await world.cluster.run_replication(100)
     await world.operate("POST", "status/start")
     await until(lambda: world.state.session)
-    session = world.session
-    figures["idle_stall_ms"] = await stall_ms(world, asyncio.sleep(IDLE_S), pause_s)
-    figures["point_stall_ms"] = await stall_ms(world, restore_point(), pause_s)
+    session, monitor = world.session, cluster["n1"].paths.guests_run / "100.mon"
+    figures["idle_stall_ms"] = await stall_ms(monitor, asyncio.sleep(IDLE_S), pause_s)
+    figures["point_stall_ms"] = await stall_ms(monitor, restore_point(), pause_s)
     assert world.session == session, "the guest has left sync"
 
     async with world.staying_in_sync():

@@ -21,6 +21,7 @@ from figures import ratio, show
 
 # isort: split
 import node_qemu
+import three_nodes
 from three_nodes import ThreeNodes, running_cluster
 
 from kvorum.lifecycle import publisher
@@ -71,6 +72,7 @@ async def main(few: int, many: int) -> None:
     """Print all figures."""
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder, pytest.MonkeyPatch.context() as patch:
         node_qemu.use(patch, Path(folder))
+        patch.setattr(three_nodes, "DEADLINE_S", 900.0)
         patch.setattr(publisher, "BOOT_S", 0)  # a guest's status is published more often while it boots
         async with running_cluster(Path(folder)) as cluster:
             await add_guests(cluster, range(FIRST, FIRST + few))
