@@ -10,8 +10,9 @@ volume update their records. After an error or a power cut, the rename is comple
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -124,6 +125,12 @@ class Renames:
                     await durable.in_thread(intent.remove)
             except OSError as error:
                 raise _record_error(record, error) from error
+
+    @contextlib.asynccontextmanager
+    async def paused(self, vmid: int) -> AsyncIterator[None]:
+        """Wait for a running rename of a guest's volume, and begin no other while the block runs."""
+        async with self._turns[vmid]:
+            yield
 
     async def finish(self, vmid: int) -> None:
         """Complete the interrupted rename of a guest's volume, if there is one."""

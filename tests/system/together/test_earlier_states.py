@@ -1,5 +1,6 @@
 """Tests that a guest's earlier states outlast its moves, and go only by their rules."""
 
+import asyncio
 import time
 from datetime import datetime, timedelta
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from three_nodes import TaskFailed, until
 from kvorum.core.ids import VolumeId
 from kvorum.replication.records import failover
 from kvorum.storage import prune
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 
 async def fail_over(cluster):
@@ -127,3 +129,24 @@ async def test_middle_points_give_way_before_a_run_fails(three_nodes):
         await ids_after(8, 32)
     rows = await cluster.call("GET", "/kvorum/replication/100-0/points")
     assert [row["point"] for row in rows] == [after[0], before[-1]]
+
+
+async def test_a_last_state_has_all_its_disks_while_a_run_renames_them(three_nodes):
+    cluster, hand_over, listings = three_nodes, DirectoryStorage.hand_over, []
+
+    async def listed_meanwhile(self, *arguments):
+        new = await hand_over(self, *arguments)
+        listings.append(asyncio.create_task(cluster.call("GET", "/kvorum/copies/100")))
+        await asyncio.wait(listings[-1:], timeout=1)  # the listing may wait for the rename
+        return new
+
+    await cluster.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    await cluster["n1"].kill()
+    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    cluster.patch.setattr(DirectoryStorage, "hand_over", listed_meanwhile)
+    await cluster["n1"].boot()
+    await cluster.run_replication(100)
+    rows = [row for each in await asyncio.gather(*listings) for row in each if row["kind"] == "last-state"]
+    assert [sorted(row["disks"].split()) for row in rows] == [["scsi0", "scsi1"]] * 2

@@ -130,7 +130,8 @@ class Inventory:
 
     async def _holding(self, vmid: int) -> Holding:
         node, config, epoch = self._store.node, self.config(vmid), primary.epoch_of(self._store, vmid)
-        disks, states = self._local_disks(config), await self._last_states.of(vmid)
+        disks, found = self._local_disks(config), await self._last_states.with_vanished(vmid)
+        states = [state for state, _ in found]
         replicas = await asyncio.to_thread(self._replicas.of, vmid)
         replicas = [each for each in replicas if not primary.is_promoted(self._store, each)]
         needs = None
@@ -140,8 +141,8 @@ class Inventory:
                 contents.read_identity(self._store, config), disks, contents.uuid_of(config), ids
             )
         copies = [copy for replica in replicas for copy in self._points(replica, needs)]
-        for state in states:
-            copy = _last_state_copy(state, node, needs, await self._last_states.vanished(state))
+        for state, gone in found:
+            copy = _last_state_copy(state, node, needs, gone)
             copy = msgspec.structs.replace(copy, is_spare=self._last_states.is_spare(state))
             if identities.is_earlier(self._store, vmid, state.identity, state.at):
                 copy = msgspec.structs.replace(copy, is_foreign=True)

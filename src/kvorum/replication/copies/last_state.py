@@ -100,8 +100,21 @@ class LastStates(Keeper):
         """Returns a VM's last states on this node."""
         return list((await asyncio.to_thread(self._indexes.of, vmid)).records.last_states)
 
-    async def vanished(self, state: LastState) -> set[str]:
-        """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
+    async def with_vanished(self, vmid: int) -> list[tuple[LastState, set[str]]]:
+        """Returns a VM's last states on this node, each with its deleted volumes."""
+
+        async def look() -> list[tuple[LastState, set[str]]]:
+            return [(state, await self._vanished(state)) for state in await self.of(vmid)]
+
+        found = await look()
+        if not any(gone for _, gone in found):
+            return found
+        # A renamed volume seems deleted until the index has followed.
+        async with self._receiver.renames.paused(vmid):
+            return await look()
+
+    async def _vanished(self, state: LastState) -> set[str]:
+        """A volume on a storage that fails counts as present."""
         gone = set()
         for name in state.all_volumes:
             with contextlib.suppress(StorageError, TimeoutError):
@@ -568,13 +581,13 @@ class LastStates(Keeper):
 
         ``qm disk leftovers`` lists these volumes.
         """
-        leftovers = []
-        for state in await self.all():
+        leftovers, vmids = [], sorted({state.vmid for state in await self.all()})
+        for state, gone in [each for vmid in vmids for each in await self.with_vanished(vmid)]:
             volumes, why = (
                 state.all_volumes,
                 about_copies(state.vmid, self._manager.type_of(state.vmid)),
             )
-            if await self.vanished(state) >= {*volumes}:
+            if gone >= {*volumes}:
                 why = (
                     f"a last state of {GuestType.of_text(state.config).label(state.vmid)} no longer exists; "
                     f"to delete its record, run: pvesr delete-copy {state.vmid} {state.snapshot} --node "
