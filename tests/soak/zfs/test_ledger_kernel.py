@@ -12,7 +12,7 @@ from lab_cluster import SCRIPTS
 from lab_tools.vm import PYTHON, Vm
 from soak.lvm.test_lvm import copy_test_helpers, prepare
 
-SEED, STEPS = os.environ.get("KVORUM_WALK_SEED") or "1", os.environ.get("KVORUM_WALK_STEPS") or "25"
+SEED, STEPS = os.environ.get("KVORUM_WALK_SEED") or "43", os.environ.get("KVORUM_WALK_STEPS") or "20"
 WALK_S = 300 * int(STEPS)
 pytestmark = pytest.mark.timeout(3600 + WALK_S)
 

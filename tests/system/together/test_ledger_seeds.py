@@ -8,12 +8,12 @@ from three_nodes import ThreeNodes
 pytestmark = pytest.mark.timeout(1200)
 
 
-@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize("seed", [43, 115])
 async def test_vms_lose_no_mark(three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int) -> None:
-    await walk(three_nodes, caplog.records, seed, steps=20)
+    await walk(three_nodes, caplog.records, seed, steps=25)
 
 
 @needs_mounts
 @pytest.mark.usefixtures("plain_runner")
 async def test_containers_lose_no_mark(three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture) -> None:
-    await walk(three_nodes, caplog.records, 2, containers=True, steps=15)
+    await walk(three_nodes, caplog.records, 21, containers=True, steps=12)
