@@ -21,6 +21,7 @@ import pytest
 from driven_clock import hurry
 from guests_world import Lines, Node, World
 from skips import needs_qemu
+from typical_hardware import disk_options
 
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, gate
@@ -35,7 +36,7 @@ pytestmark = needs_qemu
 
 
 class PointGuest:
-    """A guest on node n1 with a qcow2 disk on SCSI, and a raw disk on virtio with its own I/O thread."""
+    """A guest on node n1 with a qcow2 disk on SCSI, and a raw disk on virtio with an iothread if possible."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -49,13 +50,14 @@ class PointGuest:
     async def setup(self, options: str = "") -> None:
         kind = self.node.storages.get("local")
         lines = ["memory: 32", "scsihw: virtio-scsi-pci", "serial0: socket", "vga: none"]
+        has_threads = "iothread" in disk_options(self.node.manager.starter.facts)
         for key, format in zip(KEYS, ("qcow2", "raw"), strict=True):
             volume = await kind.allocate(100, 8 * MIB, format)
             subprocess.run(
                 ["qemu-io", "-f", format, "-c", "write -P 1 0 4M", str(kind.path(volume))],
                 check=True, capture_output=True,
             )  # fmt: skip
-            thread = ",iothread=1" if key.startswith("virtio") else ""
+            thread = ",iothread=1" if key.startswith("virtio") and has_threads else ""
             lines.append(f"{key}: {volume},cache=writeback,size=8M{thread}{options}")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
 

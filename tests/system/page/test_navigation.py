@@ -55,12 +55,12 @@ def test_a_single_node_shows_of_a_cluster_only_what_is_configured(page: Page, se
     expect(tabs.filter(has_text="Timeline")).to_be_visible()
     expect(main.get_by_text(re.compile("^(Migrate|Replication)"))).to_have_count(0)
     open_section(page, "Protection")
-    expect(tabs).to_have_text(["Summary", "Backup"])
+    expect(tabs).to_have_text(["Summary", "Snapshots", "Backup"])
 
     world.replication += [{"id": "100-0", "target": "gone"}]
     world.ha.resources = {"vm:100": {"state": "started"}}
     page.reload()
-    expect(tabs).to_have_text(["Summary", "Backup", "Replication", "HA"])
+    expect(tabs).to_have_text(["Summary", "Snapshots", "Backup", "Replication", "HA"])
 
 
 def test_help_follows_the_view_and_the_type_of_guest(page: Page, server: Any) -> None:

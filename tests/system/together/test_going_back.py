@@ -1,5 +1,6 @@
 """Tests that going back does what its plan says, and can be undone for a day."""
 
+import asyncio
 import time
 from types import SimpleNamespace
 
@@ -10,7 +11,7 @@ from plain_containers import cluster, needs_mounts, plain_runner, root_of  # noq
 from replica_bytes import MIB, start, write
 from small_storage import Target
 from snapshot_histories import add_kinds
-from three_nodes import TaskFailed, until
+from three_nodes import DEADLINE_S, TaskFailed, until
 from way_back import entries, go_back, plan, undo
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
@@ -80,9 +81,12 @@ async def test_the_disks_before_a_restore_follow_the_guest_and_go_after_a_day(th
     await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n3", "online": 1, "with-local-disks": 1})
     await after_hours(nodes, 23)
     assert len(await entries(nodes, kind="snapshot")) == 3 and former in await volumes(nodes)
-    await after_hours(nodes, 25)
+    async with asyncio.timeout(DEADLINE_S):
+        while tree.names_of(nodes.config(100)):  # a sweep leaves the guest alone while its job begins a run
+            await after_hours(nodes, 25)
+            await asyncio.sleep(0.1)
     config = nodes.config(100)
-    assert not tree.names_of(config) and former not in await volumes(nodes) and nodes.read(100) == 1
+    assert former not in await volumes(nodes) and nodes.read(100) == 1
     assert await volumes(nodes) == {disk.file for disk in (*config.disks.values(), *config.unused.values())}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -95,7 +96,8 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     )
 
     async def run(log: TaskLog) -> None:
-        with manager.gate.going_back_to(vmid, name):
+        # A plain rollback is one operation, so nothing can come between its steps.
+        with contextlib.nullcontext() if extras is _PLAIN else manager.gate.going_back_to(vmid, name):
             await go_back(log)
         if start and not snapshot.resumes_guest:
             await power.start(manager, vmid, who, log)
