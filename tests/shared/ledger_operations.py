@@ -26,6 +26,7 @@ from kvorum.core.errors import KvorumError
 
 T = TypeVar("T")
 _NEVER = "2099-1-1"
+_HA_MOVE_S = 30.0
 _CONTAINER_GIB = 1 / 64
 _KEYS = {"qemu": ("scsi0", "scsi1", "scsi2"), "lxc": ("rootfs", "mp0", "mp1")}
 
@@ -73,10 +74,11 @@ class User:
             else pattern.format(**values)
         )
         self._note(f"  {verb} {path} {' '.join(f'{key}={value}' for key, value in options.items())}")
-        upid = await self._api.run(verb, path, options)
-        lines = (
-            await self._api.get(f"/nodes/{upid.split(':')[1]}/tasks/{upid}/log", limit=1000) if upid else []
-        )
+        if upid := await self._api.run(verb, path, options):
+            await self._read_warnings(upid)
+
+    async def _read_warnings(self, upid: str) -> None:
+        lines = await self._api.get(f"/nodes/{upid.split(':')[1]}/tasks/{upid}/log", limit=1000)
         for warning in (line["t"] for line in lines if line["t"].startswith("WARN")):
             self._note(f"    {warning}")
             self._release_named(warning)
@@ -425,8 +427,8 @@ class Operations(User):
                 self._release_volumes(map(self._disks(unused=True).get, loss["names"]), self._seen.node)
             elif loss["code"] == "snapshots":
                 self._release_states(e for e in self._seen.entries if e.get("snapshot") in loss["names"])
-            elif loss["code"] == "some-snapshots":
-                self._release_lacking(entry["copy"])
+        if plan["way"] == "switch" and entry["copy"]["kind"] == "replica":
+            self._release_lacking(entry["copy"])
 
     async def _back_up(self) -> None:
         await self._stop()
@@ -519,7 +521,12 @@ class Operations(User):
         self._release_lacking(copy)
 
     def _release_lacking(self, copy: Row) -> None:
-        """The guest loses its snapshots if its copy is said to lack some. A later step may find them lost."""
+        """Release what a switch to a copy gives up: the snapshots, if the copy is said to lack some.
+
+        A promoted replica also drops the disks that its guest no longer has, as the next run would have.
+        """
+        if copy["kind"] == "replica":
+            self._ledger.release(lambda each: each.name == copy["copy"] and each.key not in self._disks())
         if "snapshots" in copy.get("lacks", "").split():
             self._release_states(each for each in self._seen.entries if each["kind"] == "snapshot")
 
@@ -564,6 +571,13 @@ class Operations(User):
             await self._do("POST /nodes/{node}/migrateall", options | {"maxworkers": 1})
         else:
             await self._do("POST /cluster/bulk-action/guest/migrate", options | {"online": True})
+        await self._read_migration()
+
+    async def _read_migration(self) -> None:
+        """Read the warnings of the migration that a bulk action or HA has started."""
+        rows = await self._api.get(f"/nodes/{self._node}/tasks", vmid=self._vmid)
+        for upid in [row["upid"] for row in rows if row["type"].endswith("migrate")][:1]:
+            await self._read_warnings(upid)
 
     async def _cut(self) -> Row:
         """Cut the guest's node, and return the guest's replica on another node."""
@@ -628,7 +642,10 @@ class Operations(User):
                 await self._do("POST /cluster/ha/resources/{sid}/migrate", {"node": target}, sid=sid)
             else:
                 await self._do("POST /cluster/ha/resources/{sid}/relocate", {"node": target}, sid=sid)
+            with contextlib.suppress(TimeoutError):  # HA may find the move impossible, and stay
+                await asyncio.wait_for(self._until_ha_rests([target]), _HA_MOVE_S)
             await self._until_ha_rests(self._site.nodes)
+        await self._read_migration()
 
     async def _ha_fail_over(self) -> None:
         replicas = [each["copy"] for each in self._entries("copy") if each["copy"]["kind"] == "replica"]
