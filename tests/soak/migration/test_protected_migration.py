@@ -32,11 +32,12 @@ from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.migration import ReplicaCopies
-from kvorum.replication.copies.point_snapshots import expiring, removal
+from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.replica import Point
+from kvorum.replication.records.retention import in_disks
 from kvorum.replication.transfer.old_disks import NewReplica
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
@@ -418,12 +419,12 @@ async def test_a_stopped_guests_replica_has_everything_after_a_run_that_expires_
     await migrate_and_run(guest, "n2")
     monkeypatch.setattr(Follower, "due", AsyncMock(return_value=[]))
     await guest.run("POST", "status/stop")
-    before = expiring(cluster.config(100), "100-0")
+    before = in_disks(cluster.config(100), "100-0")
     for _ in range(3):
         await asyncio.sleep(1)  # restore points are compared by their seconds
         log = (await cluster.run_replication(100)).log
         assert FreshnessReader(cluster["n2"].store).on_node("100-0", "n1").is_marked, log
-    assert len(expiring(cluster.config(100), "100-0")) < len(before)
+    assert len(in_disks(cluster.config(100), "100-0")) < len(before)
 
 
 async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_nodes: ThreeNodes) -> None:
@@ -488,7 +489,7 @@ async def test_a_restore_point_with_a_changed_note_migrates_like_a_snapshot(
     three_nodes: ThreeNodes, target: str
 ) -> None:
     guest, states = await with_points_as_snapshots(three_nodes)
-    kept = expiring(three_nodes.config(100), "100-0")[0].name
+    kept = in_disks(three_nodes.config(100), "100-0")[0].name
     await three_nodes.call("PUT", f"{three_nodes.vm(100)}/snapshot/{kept}/config", {"description": "mine"})
     await guest.migrate(target)
     await guest.arrived()
