@@ -36,10 +36,10 @@ async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes, *, is_
     config = parse_config(vmid, file.text, file.path)
     facts = Facts(config, has_firewall=bool(firewall.read(ctx.store, vmid)), is_old=is_old)
     if target.way == "switch":
-        return await _from_other_nodes(ctx, vmid, facts, switches=True)
+        return await _from_other_nodes(ctx, vmid, target, facts)
     if is_old:
         obstacle = None if target.way == "replica" else effect(Code.OLD_NODE, [target.node])
-        return await _from_other_nodes(ctx, vmid, replace(facts, obstacle=obstacle), switches=False)
+        return await _from_other_nodes(ctx, vmid, target, replace(facts, obstacle=obstacle))
     facts = replace(facts, runs=ctx.service(GuestManager).running(vmid) is not None)
     if target.way == "replica":
         return replace(facts, obstacle=_obstacle_on_target(ctx, target))
@@ -55,13 +55,17 @@ async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes, *, is_
     return replace(facts, obstacle=obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes))
 
 
-async def _from_other_nodes(ctx: Context, vmid: int, facts: Facts, *, switches: bool) -> Facts:
+async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Facts) -> Facts:
     from kvorum.replication.copies.inventory import Inventory  # a standalone node loads no replication
+    from kvorum.replication.copies.recovery import check_replaceable
 
     survey = await ctx.service(Inventory).survey(vmid)
     facts = replace(facts, runs=any(holding.runs for holding in survey.holdings.values()))
-    if not switches:
+    if target.way != "switch" or target.entry.copy is None:
         return facts
+    for copy in survey.copies:
+        if (copy.id, copy.node) == (target.entry.copy["copy"], target.node) and survey.replaces_disks(copy):
+            check_replaceable(facts.config, copy)
     holding = survey.holdings.get(survey.primary)
     is_lost = holding is not None and {*survey.disks} <= {*holding.missing}
     return replace(facts, primary="" if is_lost else survey.primary, to_confirm=survey.to_confirm)

@@ -11,7 +11,9 @@ from replica_bytes import MIB, start, write
 from small_storage import Target
 from three_nodes import TaskFailed, until
 
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.records import failover
 from kvorum.storage import prune
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -64,6 +66,14 @@ async def test_a_last_state_takes_its_volume_along_only_if_the_user_has_deleted_
     assert await cloned(cluster, state, "scsi1") == 8
     await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state})
     assert image.exists() != is_deleted
+
+
+async def test_the_plan_refuses_a_last_state_that_the_guest_cannot_switch_to(three_nodes):
+    state, _ = await with_last_state_in_its_disks(cluster := three_nodes)
+    assert (await cluster.call("GET", "/kvorum/guests/100/go-back", {"state": state}))["way"] == "switch"
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot", {"snapname": "one"})
+    with pytest.raises(KvorumError, match="has snapshots, so it can't switch"):
+        await cluster.call("GET", "/kvorum/guests/100/go-back", {"state": state})
 
 
 async def test_a_disk_with_a_last_state_is_not_given_away(three_nodes):
@@ -150,3 +160,18 @@ async def test_a_last_state_has_all_its_disks_while_a_run_renames_them(three_nod
     await cluster.run_replication(100)
     rows = [row for each in await asyncio.gather(*listings) for row in each if row["kind"] == "last-state"]
     assert [sorted(row["disks"].split()) for row in rows] == [["scsi0", "scsi1"]] * 2
+
+
+async def test_a_deleted_last_state_does_not_return_with_a_new_volume_of_its_name(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # so the failover's entry stays
+    await fail_over(cluster)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state["copy"]})
+    disk = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "1M"}  # as a migration to n1 makes it
+    await cluster.call("POST", "/nodes/n1/storage/local/content", disk)
+    await (last_states := cluster["n1"].service(LastStates)).secure(100)
+    assert await last_states.of(100) == []

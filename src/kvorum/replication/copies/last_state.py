@@ -646,7 +646,15 @@ class LastStates(Keeper):
                 await locks.enter_async_context(self._receiver.exclusive(job))
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
                 await self._remove(state, log)
+                await self._forget_old_disks(state)
                 await self._forget(state)
+
+    async def _forget_old_disks(self, state: LastState) -> None:
+        """Keep a failover's entry from taking a new volume with a deleted disk's name for that disk."""
+        store, keys = self._manager.store, state.unchanged_volumes.keys()
+        await primary.update(
+            store, state.vmid, lambda record: record.without_old_disks(store.node, state.snapshot, keys)
+        )
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store

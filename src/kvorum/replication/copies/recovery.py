@@ -125,9 +125,8 @@ class Recoveries:
         survey = survey.ended() if shuts_down else survey
         if refusal := survey.refusal(copy, confirmed=confirmed):
             raise ReplicationError(refusal)
-        holding = survey.holdings[self._store.node]
-        if not holding.missing and not survey.is_original(copy):
-            _check_replaceable(self._inventory.config(vmid), copy)
+        if survey.replaces_disks(copy):
+            check_replaceable(self._inventory.config(vmid), copy)
         elif survey.owner_has_disks:
             check_peers(self._store, "A switch to a copy")  # the guest's node must notice the promotion
         return survey
@@ -352,7 +351,7 @@ def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source:
     return CodedText(sentence, Cause(code=code, values=values))
 
 
-def _check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
+def check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     """Raise ``ReplicationError`` unless a guest that has its disks may exchange them for a copy."""
     assert config is not None, "the survey refuses a guest that is gone"
     vmid = config.vmid

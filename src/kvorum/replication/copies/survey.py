@@ -229,6 +229,10 @@ class Survey:
         """Returns whether a copy is the guest's primary, which its configuration has left behind."""
         return copy.kind == "disks" and copy.node == self.primary != self.owner and not self.lacks(copy)
 
+    def replaces_disks(self, copy: KeptCopy) -> bool:
+        """Returns whether a copy lies on the node that has all of the guest's present disks."""
+        return not self.holdings[copy.node].missing and not self.is_original(copy)
+
     def lacks(self, copy: KeptCopy) -> list[str]:
         """Returns the keys of the guest's local disks that a copy does not have."""
         return sorted(set(self.disks) - copy.volumes.keys())

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 
 import msgspec
@@ -369,6 +369,16 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     def tidied(self) -> Record:
         """Returns the record after the clean-up on the guest's new node."""
         return replace(self, failovers=tuple(replace(each, untidy=False) for each in self.failovers))
+
+    def without_old_disks(self, node: str, last_state: str, keys: Collection[str]) -> Record:
+        """Returns the record after ``node`` has deleted these disks, which a failover had left there."""
+
+        def changed(failover: Failover) -> Failover:
+            if (failover.source, failover.last_state) != (node, last_state):
+                return failover
+            return replace(failover, volumes={k: v for k, v in failover.volumes.items() if k not in keys})
+
+        return replace(self, failovers=tuple(map(changed, self.failovers)))
 
     def forgetting(self, failover: Failover) -> Record:
         """Returns the record without a failover."""
