@@ -373,8 +373,8 @@ async def test_migrations_back_and_forth_keep_as_many_restore_points_as_the_job(
     assert await history(cluster) == states[1:], "a new restore point displaces the oldest"
     assert "WARN" not in await migrate_and_run(guest, "n1")
     states.append(await new_point(guest, 5))
-    assert (await history(cluster))[-3:] == states[2:]
-    assert "has expired" in await migrate_and_run(guest, "n2")
+    assert await history(cluster) == states[2:]
+    assert "WARN" not in await migrate_and_run(guest, "n2")
     assert await history(cluster) == states[2:]
     await guest.run("POST", f"snapshot/{next(iter(tree.snapshots(cluster.config(100))))}/rollback")
     assert await disk(cluster) in states[2:]
