@@ -206,7 +206,8 @@ function History({ row }: { row: ReplicationRow }) {
   const history = historyOf(row);
   if (history === NEWEST) return null;
   const labels: Readonly<Partial<Record<string, string>>> = replication.histories;
-  const label = history === COUNTED ? replication.lastOnes(row.points ?? 1) : (labels[history] ?? history);
+  const label =
+    history === COUNTED ? replication.lastOnes(Number(row.points ?? 1)) : (labels[history] ?? history);
   return <div className="kv-quiet">{replication.keeps(label)}</div>;
 }
 

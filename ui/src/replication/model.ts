@@ -88,4 +88,4 @@ export const COUNTED = "points";
 
 /** Returns a job's rules of retention, or `COUNTED`. */
 export const historyOf = (job: ReplicationRow): string =>
-  job["prune-points"] ?? ((job.points ?? 1) > 1 ? COUNTED : NEWEST);
+  job["prune-points"] ?? (Number(job.points ?? 1) > 1 ? COUNTED : NEWEST);
