@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import itertools
 import random
-import re
 import subprocess
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
@@ -75,22 +74,12 @@ class User:
         )
         self._note(f"  {verb} {path} {' '.join(f'{key}={value}' for key, value in options.items())}")
         if upid := await self._api.run(verb, path, options):
-            await self._read_warnings(upid)
+            await self._note_warnings(upid)
 
-    async def _read_warnings(self, upid: str) -> None:
+    async def _note_warnings(self, upid: str) -> None:
         lines = await self._api.get(f"/nodes/{upid.split(':')[1]}/tasks/{upid}/log", limit=1000)
         for warning in (line["t"] for line in lines if line["t"].startswith("WARN")):
             self._note(f"    {warning}")
-            self._release_named(warning)
-
-    def _release_named(self, warning: str) -> None:
-        """Release the states, or the single disks of a state, whose loss a warning names."""
-        words = {*re.findall(r"\w+", warning)}
-        if words & {"lost", "loses", "removed"}:
-            keys = words & {*_KEYS[self._type]} or {*_KEYS[self._type]}
-            self._ledger.release(
-                lambda each: each.vmid == self._vmid and each.name in words and each.key in keys
-            )
 
     def _choose(self, candidates: Iterable[T]) -> T:
         if not (found := list(candidates)):
@@ -524,7 +513,11 @@ class Operations(User):
         """Release what a switch to a copy gives up: the snapshots, if the copy is said to lack some.
 
         A promoted replica also drops the disks that its guest no longer has, as the next run would have.
+        The restore points in the old disks are out of reach until these disks are a replica again.
         """
+        self._release_states(
+            e for e in self._seen.entries if e["kind"] == "restore-point" and "snapshot" in e
+        )
         if copy["kind"] == "replica":
             self._ledger.release(lambda each: each.name == copy["copy"] and each.key not in self._disks())
         if "snapshots" in copy.get("lacks", "").split():
@@ -571,13 +564,6 @@ class Operations(User):
             await self._do("POST /nodes/{node}/migrateall", options | {"maxworkers": 1})
         else:
             await self._do("POST /cluster/bulk-action/guest/migrate", options | {"online": True})
-        await self._read_migration()
-
-    async def _read_migration(self) -> None:
-        """Read the warnings of the migration that a bulk action or HA has started."""
-        rows = await self._api.get(f"/nodes/{self._node}/tasks", vmid=self._vmid)
-        for upid in [row["upid"] for row in rows if row["type"].endswith("migrate")][:1]:
-            await self._read_warnings(upid)
 
     async def _cut(self) -> Row:
         """Cut the guest's node, and return the guest's replica on another node."""
@@ -645,7 +631,6 @@ class Operations(User):
             with contextlib.suppress(TimeoutError):  # HA may find the move impossible, and stay
                 await asyncio.wait_for(self._until_ha_rests([target]), _HA_MOVE_S)
             await self._until_ha_rests(self._site.nodes)
-        await self._read_migration()
 
     async def _ha_fail_over(self) -> None:
         replicas = [each["copy"] for each in self._entries("copy") if each["copy"]["kind"] == "replica"]
@@ -653,10 +638,6 @@ class Operations(User):
         async with self._under_ha():
             await self._cut()
             await self._until_ha_rests(self._nodes())
-        # HA's own task warns about the restore points that stay behind in the old disks.
-        self._release_states(
-            e for e in self._seen.entries if e["kind"] == "restore-point" and "snapshot" in e
-        )
         node = await self._api.owner(self._vmid)
         for replica in (each for each in replicas if each["node"] == node):
             self._release_lacking(replica)

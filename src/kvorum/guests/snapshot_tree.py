@@ -451,11 +451,11 @@ def without_snapshots(config: C) -> C:
     return config
 
 
-def deleted(config: C, name: str) -> C:
+def deleted(config: C, name: str, *, keeps_volumes: bool = True) -> C:
     """Returns the configuration after the snapshot ``name`` is deleted.
 
     The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
-    ``unused``, unless the snapshot has only kept them to undo a restore.
+    ``unused`` if ``keeps_volumes``, unless the snapshot has only kept them to undo a restore.
     """
     target = snapshot(config, name)
     others = {other: config.document.values(other) for other in names_of(config) if other != name}
@@ -464,7 +464,7 @@ def deleted(config: C, name: str) -> C:
     parent = {"parent": target.parent} if target.parent and config.text("parent") == name else {}
     removed_keys = frozenset({"parent"} if config.text("parent") == name and not parent else ())
     after = after.edit(parent, removed_keys | _lock_keys(config, Step.DELETE))
-    if target.until:
+    if target.until or not keeps_volumes:
         return after
     distinct = {setting for settings in others.values() for setting in settings.items()}
     drives = ({key: value} for key, value in distinct if is_disk_key(key))

@@ -3,8 +3,8 @@
 Three rules hold for every finding:
 
 - Only a known fact is an obstacle. A fact that the caller does not know goes to ``Verdict.unknown``.
-- A migration loses nothing but the restore points from before a failover. It is refused for whatever else
-  it can't carry, and warns about what only a later start needs.
+- A migration loses nothing but the restore points that the target's storage can't hold. It is refused for
+  whatever else it can't carry, and warns about what only a later start needs.
 - A failover leaves behind what the guest can boot without, such as a CD, a pending disk or a snapshot.
   Everything else that the boot needs is an obstacle.
 """
@@ -112,11 +112,10 @@ class _Case(Findings):
             message = foreign_message(ref)
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
         elif ref.snapshot and ref.snapshot in self._guest.restore_points:
-            message = f"snapshot '{ref.snapshot}' is a restore point, and stays behind"
-            remedy = (
-                "it becomes a restore point again if a replication job has this target, or else is removed"
-            )
-            self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
+            if self._storage_obstacle(self._target_storage(volume)):
+                message = f"snapshot '{ref.snapshot}' is a restore point, and stays behind"
+                remedy = f"it is removed, because node '{self.node.name}' lacks its storage"
+                self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
         elif not ref.snapshot and base_of(volume) is not None:
             message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"
             remedy = "it then also takes the space of its template's data"

@@ -499,6 +499,47 @@ async def test_a_restore_point_with_a_changed_note_migrates_like_a_snapshot(
     assert await disk(three_nodes) == states[0]
 
 
+@pytest.mark.parametrize("is_live", [False, True])
+@pytest.mark.parametrize("job", [None, {}, {"points": 5}])
+async def test_restore_points_migrate_to_a_node_that_would_not_keep_them_as_their_job_does(
+    three_nodes: ThreeNodes, is_live: bool, job: dict[str, int] | None
+) -> None:
+    guest, states = await with_points_as_snapshots(cluster := three_nodes)
+    if job is not None:
+        other = {"id": "100-1", "target": "n3", "schedule": "2099-1-1", **job}
+        await cluster.call("POST", "/cluster/replication", other)
+    if not is_live:
+        await guest.run("POST", "status/stop")
+    log = (await guest.migrate("n3")).log
+    assert "is removed" not in log and "are lost" not in log
+    await guest.arrived()
+
+    async def in_the_disk() -> list[bytes]:
+        found = in_disks(cluster.config(100), "100-0")
+        return [await content(cluster, "n3", each.disks["scsi0"].file, each.name) for each in found]
+
+    assert await in_the_disk() == states and not cluster.config(100).unused
+    for _ in range(2 + (not is_live)):
+        await asyncio.sleep(1)  # restore points are compared by their seconds
+        if not cluster.runs_on(100):
+            await guest.run("POST", "status/start")
+        await new_point(guest, 9)
+    assert await in_the_disk() == [], "they still expire by their job's rules"
+
+
+async def test_restore_points_in_a_former_disk_stay_through_migrations_back_and_forth(
+    three_nodes: ThreeNodes,
+) -> None:
+    guest, states = await with_points_as_snapshots(cluster := three_nodes)
+    await guest.run("POST", "status/stop")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi0": "local:0.001,format=qcow2"})
+    for target in ("n1", "n2", "n1"):
+        assert "WARN" not in await migrate_and_run(guest, target)
+        assert set(states) <= set(await history(cluster))
+        assert len(cluster.config(100).unused) == 1
+
+
 @pytest.mark.parametrize("then", ["retry", "new replica"])
 async def test_old_disks_that_fail_to_become_the_replica_stay(three_nodes: ThreeNodes, then: str) -> None:
     guest, source = await running(three_nodes), three_nodes["n1"]

@@ -43,8 +43,8 @@ class Copy:
 class Protection:
     """What a migration to a job's target does with the guest's old disks and its restore points.
 
-    A restore point is a snapshot inside a volume, so it stays on its node. Those on the target become
-    snapshots of the guest. Those that the guest has as snapshots become restore points again.
+    The job's restore points are snapshots inside volumes, so they stay on their nodes. Those on the target
+    become snapshots of the guest. Those that the guest has as snapshots become restore points again.
     """
 
     job: str
@@ -180,6 +180,10 @@ class Copies(ABC):
         The commit replaces the configuration ``file`` with ``moved`` on the target, and makes the disks there
         the guest's primary copy. They get these ``ids``.
         """
+
+    @abstractmethod
+    def staying(self, config: GuestConfig, target: str) -> Collection[str]:
+        """Returns the restore points in a guest's disks that stay on this node, in the new replica."""
 
     @abstractmethod
     async def protection(

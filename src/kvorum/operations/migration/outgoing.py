@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 import msgspec
 
 from kvorum.container.start_checks import check_is_disk
 from kvorum.core import plain_text
-from kvorum.core.errors import Failure
+from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
@@ -23,6 +24,7 @@ from kvorum.guests.fit import ON_EVERY_NODE, Code
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history
+from kvorum.operations.migration.copies import Copies
 from kvorum.operations.migration.fit import needed_processor, verdict_at_source, warnings_at_source
 from kvorum.operations.migration.left_behind import left_behind
 from kvorum.operations.migration.options import MigrationOptions
@@ -54,7 +56,10 @@ A smaller guest is transferred so quickly that more connections wouldn't help.
 class Outgoing:
     """Checks one guest before its migration, and describes it to the target."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, options: MigrationOptions) -> None:
+    def __init__(
+        self, manager: GuestManager, storages: Storages, options: MigrationOptions, copies: Copies
+    ) -> None:
+        self._copies = copies
         self._manager = manager
         self._storages = storages
         self._options = options
@@ -77,7 +82,7 @@ class Outgoing:
                 f"can't migrate {self._label} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             ).meaning(Failure.NEVER)
-        self._check_snapshots_fit(request)
+        self._check_snapshots_fit(parse_config(request.vmid, request.config), request.disks)
         if config.template:
             await self._check_no_linked_clones(request)
         await self.check_qemu_allows()
@@ -98,11 +103,10 @@ class Outgoing:
             else:
                 log.line(f"note: {finding.message}")
 
-    def _check_snapshots_fit(self, request: Request) -> None:
+    def _check_snapshots_fit(self, config: GuestConfig, disks: Sequence[DiskRequest]) -> None:
         """Raise ``GuestError`` if a storage on the target can't hold a volume's snapshots."""
-        config = parse_config(request.vmid, request.config)
         memories = {str(each.memory): name for name, each in tree.snapshots(config).items()}
-        for disk in (disk for disk in request.disks if disk.history):
+        for disk in (disk for disk in disks if disk.history):
             origins, target = (
                 history.states(config, disk.volid),
                 self._storages.of_any_node(disk.storage).capabilities,
@@ -168,7 +172,7 @@ class Outgoing:
             )
         if isinstance(config, ContainerConfig):
             _check_root(config)
-        target_config = with_pending_volumes(self._without_restore_points(config))
+        target_config = with_pending_volumes(self._with_migrating_points(config))
         if guest is not None and not options.online:
             raise GuestError(f"can't migrate running {self._label} without --online")
         if guest is not None and not guest.responsive.is_set():
@@ -196,12 +200,44 @@ class Outgoing:
             channels=min(4, config.cpus + 1) if is_large else 0,
         )
 
-    def _without_restore_points(self, config: GuestConfig) -> GuestConfig:
-        """Returns the configuration without the restore points that are in disks which must be copied."""
-        for name, point in sorted(tree.restore_points(config).items()):
-            if any(disk.volume and self._needs_copy(disk.volume, disk) for disk in point.disks.values()):
+    def _with_migrating_points(self, config: GuestConfig) -> GuestConfig:
+        """Returns the configuration without the restore points that stay here, or that the target can't hold.
+
+        The others migrate like the user's snapshots.
+        """
+        copied = [
+            name
+            for name, point in sorted(tree.restore_points(config).items())
+            if any(disk.volume and self._needs_copy(disk.volume, disk) for disk in point.disks.values())
+        ]
+        if not copied:
+            return config
+        staying = self._copies.staying(config, self._options.target) if self._leaves_replica(config) else ()
+        for name in (name for name in copied if name in staying):
+            config = tree.deleted(config, name, keeps_volumes=False)
+        migrating = [name for name in copied if name not in staying]
+        if migrating and not self._target_holds_points(config):
+            for name in migrating:
                 config = tree.deleted(config, name)
         return config
+
+    def _leaves_replica(self, config: GuestConfig) -> bool:
+        """Returns whether a disk stays local, so that its old volume can become a replica."""
+        volumes = (disk.volume for disk in tree.disks(config).values() if disk.flag("replicate", True))
+        targets = (self._target_storage(volume) for volume in volumes if volume is not None)
+        return any(not self._storages.config().get(target).shared for target in targets)
+
+    def _target_holds_points(self, config: GuestConfig) -> bool:
+        """Returns whether the target's storages can hold the restore points, which never stop a migration."""
+        options = self._options
+        verdict = verdict_at_source(
+            self._manager, self._storages, config, options.target, options.storages or {}
+        )
+        try:
+            self._check_snapshots_fit(config, self._disks(config))
+        except KvorumError:
+            return False
+        return not verdict.lost
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
         references = volume_references(config)

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
@@ -156,8 +155,12 @@ def moved_text(
     """
     config = parse_config(request.vmid, text)
     if points := tree.restore_points(config):
-        sent = tree.snapshots(parse_config(request.vmid, request.config))
-        config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
+        sent = parse_config(request.vmid, request.config)
+        unused = {disk.file for disk in sent.unused.values()}
+        for name in sorted(points.keys() - tree.names_of(sent)):
+            config = tree.deleted(config, name)
+        unsent = {key for key, disk in config.unused.items() if disk.file not in unused}
+        config = config.edit({}, frozenset(unsent))
     for each in added:
         config = tree.with_snapshot(config, each)
     names = new_names(request, new_volumes)
@@ -169,7 +172,11 @@ def using_replica(request: Request, copies: Mapping[str, str], whole: Mapping[st
     """Returns the request that leaves out what the target's replica has.
 
     ``copies`` has the replica's volume for each disk's key. ``whole`` is the result of ``with_snapshots``.
+    A replica never has the restore points that migrate.
     """
+    points = tree.restore_points(parse_config(request.vmid, request.config)).values()
+    with_points = {disk.file for point in points for disk in point.disks.values()}
+    whole = {volume: copy for volume, copy in whole.items() if volume not in with_points}
     local = [disk for disk in request.disks if not disk.shared]
     copies = {d.key: copies[d.key] for d in local if d.key in copies and (not d.history or d.volid in whole)}
     arrived = {d.volid: whole[d.volid] for d in local if d.key.startswith(KEPT) and d.volid in whole}

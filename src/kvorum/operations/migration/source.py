@@ -104,7 +104,7 @@ class Migration:
         self._options = options
         self._log = log
         self._manager = services.manager
-        self._outgoing = Outgoing(services.manager, services.storages, options)
+        self._outgoing = Outgoing(services.manager, services.storages, options, services.copies)
         self._guest: RunningGuest | None = services.manager.vm(options.vmid)
         self._label = services.manager.label(options.vmid)
         self._start: Callable[[], Awaitable[int | None]] | None = None

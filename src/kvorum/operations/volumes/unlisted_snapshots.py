@@ -10,8 +10,8 @@ from kvorum.storage import Storages
 from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.snapshots import Snapshots
 
-_OF_REPLICATION = "replica-"
-"""Begins the names of restore points. Replication itself says what becomes of them."""
+_OF_REPLICATION = ("replica-", "last-state-")
+"""Begin the names of restore points and of last states. Replication itself says what becomes of them."""
 _MAX_NAMED = 5
 
 

@@ -28,7 +28,7 @@ from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protect
 from kvorum.operations.migration.request import Request
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
-from kvorum.replication.copies.point_snapshots import across_migration
+from kvorum.replication.copies.point_snapshots import across_migration, staying_points
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.records import carried, primary, verified
 from kvorum.replication.records.config import Job, jobs, sync_job
@@ -206,6 +206,10 @@ class ReplicaCopies(Copies):
         self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
     ) -> None:
         primary.promote(edit, file, primary.Move(target, moved, ids, epoch))
+
+    def staying(self, config: GuestConfig, target: str) -> Collection[str]:
+        job = self._job(config.vmid, target)
+        return staying_points(config, job, jobs(self._manager.store).values()) if job is not None else ()
 
     async def protection(
         self, config: GuestConfig, request: Request, target: str, log: TaskLog

@@ -1,15 +1,15 @@
 """Turns the restore points of a promoted replica into snapshots of its guest, or deletes them.
 
-A restore point is a snapshot inside a volume, so it can't follow the guest's replica to another node. It
-keeps its id, and its job's retention still covers it. A point that undoes a recent rollback has the only copy
-of its data, so it is replicated and migrates like the user's snapshots, until it expires.
+A restore point is a snapshot inside a volume, and is not replicated. It keeps its id, and its job's retention
+still covers it. It migrates with its guest, unless the old disks become its job's replica. A point that
+undoes a recent rollback has the only copy of its data, so it is replicated like the user's snapshots.
 """
 
 from __future__ import annotations
 
 import re
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from kvorum.core.ids import VolumeId
@@ -147,6 +147,15 @@ def with_lost_snapshots(config: GuestConfig, replica: Replica, shared: Collectio
 # Migrations
 
 
+def staying_points(config: GuestConfig, job: Job, jobs: Iterable[Job]) -> set[str]:
+    """Returns the restore points in a guest's disks that the job's new replica takes over in a migration.
+
+    Another job's points stay only if that job has the same rules, or else they would expire at other times.
+    """
+    alike = (each for each in jobs if each.vmid == job.vmid and each.retention == job.retention)
+    return {point.name for each in alike for point in in_disks(config, each.id)}
+
+
 def across_migration(
     job: Job,
     config: GuestConfig,
@@ -162,11 +171,8 @@ def across_migration(
     rollback stays.
     """
     files = {config.disks[key].file for key in keys}
-    here = [
-        each
-        for each in oldest_first(tree.restore_points(config))
-        if each.disks and files >= {disk.file for disk in each.disks.values()}
-    ]
+    migrating = tree.names_of(parse_config(config.vmid, request.config))
+    here = [each for each in oldest_first(tree.restore_points(config)) if each.name not in migrating]
     points = replica.points if replica else ()
     undoing = [each for each in points if each.undoes_rollback(time.time())]
     there = [each for each in points if not each.extra and each not in undoing] if job.points > 1 else []
@@ -175,23 +181,22 @@ def across_migration(
     )
     names = {each.name for each in times}
     newest = names - job.retention.expired(times) if job.points > 1 else set()
-    own = {each.snapshot for each in there} | {each.name for each in in_disks(config, job.id)}
-    expired = own.intersection(names).difference(newest)
+    # The new replica takes a former disk over with its points, and removes it when they expire there.
+    newest |= {each.name for each in here if not files >= {disk.file for disk in each.disks.values()}}
+    expired = names - newest
     for name in sorted(expired):
         log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.retention}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
     wanted = [each for each in points if each in undoing or (each in there and each.snapshot in newest)]
-    usable = [each for each in wanted if replica and _can_arrive(each, replica, config, request)][
-        -MAX_SNAPSHOTS:
-    ]
+    usable = [each for each in wanted if _can_arrive(each, config, request)][-MAX_SNAPSHOTS:]
     for point in usable:
         note = _note(point, job.id, expires=True)
-        former = _former_volumes(point, replica, config) if replica else {}
+        former = _former_volumes(point, config, request)
         arriving.append(_as_snapshot(point, config, former, note, arriving[-1].name if arriving else ""))
         for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
-        for key in sorted(point.disks.keys() - config.disks.keys()):
+        for key in sorted(point.disks.keys() - config.disks.keys() - former.keys()):
             log.warn(
                 f"restore point {point.id} loses {key}, because the {config.type.noun} no longer has that "
                 "disk"
@@ -208,11 +213,11 @@ def across_migration(
     return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)
 
 
-def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Request) -> bool:
+def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
     """Returns whether the guest's volumes on the target will have a restore point's snapshot."""
-    former = _former_volumes(point, replica, config)
-    newest = replica.newest.disks if replica.newest is not None else {}
-    then, keys = parse_config(config.vmid, point.config).disks, point.disks.keys() & config.disks.keys()
+    former = _former_volumes(point, config, request)
+    then = parse_config(config.vmid, point.config).disks
+    keys = point.disks.keys() & {*config.disks, *former}
     copied = {disk.key for disk in request.disks if not disk.shared}
 
     def has(key: str) -> bool:
@@ -220,18 +225,17 @@ def _can_arrive(point: Point, replica: Replica, config: GuestConfig, request: Re
             return key in then and then[key].options.get("efitype") == config.disks[key].options.get(
                 "efitype"
             )
-        return key in former or (key in request.copies and point.disks[key] == newest.get(key))
+        return key in former or point.disks[key] == request.copies.get(key)
 
     return bool(keys) and all(map(has, keys))
 
 
-def _former_volumes(point: Point, replica: Replica, config: GuestConfig) -> dict[str, str]:
-    """Returns a restore point's volumes that other ones have replaced, as after a restore, by key.
+def _former_volumes(point: Point, config: GuestConfig, request: Request) -> dict[str, str]:
+    """Returns a restore point's volumes that become none of the guest's disks, as after a restore, by key.
 
     The guest takes them over under their names. So none may have the name of a volume that migrates.
     """
-    newest = replica.newest.disks.values() if replica.newest is not None else ()
-    taken = {*newest, *(ref.disk.file for ref in volume_references(config))}
+    taken = {*request.copies.values(), *(ref.disk.file for ref in volume_references(config))}
     return {key: name for key, name in point.disks.items() if name not in taken and key not in STATE_DISKS}
 
 
@@ -247,7 +251,7 @@ def _as_snapshot(
     disks = {
         key: str(Disk(volumes[key], {k: v for k, v in disk.options.items() if k != "format"}))
         for key, disk in then.disks.items()
-        if key in point.disks and key in config.disks
+        if key in point.disks and key in volumes
     }
     then = then.edit(disks, frozenset({*tree.disks(then), *point.disks} - disks.keys()))
     section = tree.snapshot(tree.begun(then, point.snapshot, int(point.at), ""), point.snapshot).settings

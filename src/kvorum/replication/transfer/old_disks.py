@@ -99,8 +99,7 @@ class NewReplica:
         reused = {str(volume) for volume in old.values() if has_snapshots(self._storages, volume)}
         new = {key: str(volume) for key, volume in old.items() if str(volume) in reused} | {**copies}
         for key, volume in old.items():
-            names = [each.name for each in earlier if str(volume) in (d.file for d in each.disks.values())]
-            new[key] = new.get(key) or await self._converted(key, volume, names)
+            new[key] = new.get(key) or await self._converted(key, volume, _inside(earlier, volume))
             if key in deferred:
                 continue
             found = await self._volumes.snapshots(new[key])
@@ -112,6 +111,7 @@ class NewReplica:
         listed = tree.snapshots(config).keys() - tree.restore_points(config).keys()
         held = await _held(self._storages, wanted, old, reused, listed)
         renamed = {str(volume): new[key] for key, volume in old.items()}
+        renamed |= await self._former(earlier, renamed)
         ids = {key: id for key, id in left.ids.items() if id}
         state = primary.history(self._store, config.vmid).beginning(left.point)
         last = Point(
@@ -126,7 +126,7 @@ class NewReplica:
         replica = msgspec.structs.replace(
             self._record,
             volumes={key: (volume, await self._volumes.size(volume)) for key, volume in new.items()},
-            all_volumes=tuple(dict.fromkeys((*new.values(), *held))),
+            all_volumes=tuple(dict.fromkeys((*renamed.values(), *held))),
             points=(*(point_of(each, renamed) for each in earlier), last),
             snapshots={volume: labels for volume, labels in held.items() if labels},
             kept=tuple(volume for volume in held if volume not in reused),
@@ -136,6 +136,18 @@ class NewReplica:
         )
         await durable.in_thread(self._replicas.register, replica)
         self._replicas.changed.notify()
+
+    async def _former(self, points: Sequence[tree.Snapshot], present: Collection[str]) -> dict[str, str]:
+        """Returns the replica's volume for each disk that only these restore points have."""
+        keys = {disk.file: key for point in points for key, disk in point.disks.items()}
+        former = {}
+        for name in sorted(keys.keys() - present):
+            volume = VolumeId.parse(name)
+            if has_snapshots(self._storages, volume):
+                former[name] = name
+            else:
+                former[name] = await self._converted(keys[name], volume, _inside(points, volume))
+        return former
 
     async def _allocate(self, key: str, volume: VolumeId, size: int) -> VolumeId:
         def reserve(name: str) -> None:
@@ -165,6 +177,11 @@ class NewReplica:
             ):
                 await room.guard(convert(source.path, source.format, target.as_target()))
         return str(copy)
+
+
+def _inside(points: Sequence[tree.Snapshot], volume: VolumeId) -> list[str]:
+    """Returns the names of the restore points that have a state of a volume."""
+    return [each.name for each in points if str(volume) in (disk.file for disk in each.disks.values())]
 
 
 async def _held(
