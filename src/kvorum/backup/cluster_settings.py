@@ -1,8 +1,9 @@
 """Defines how a backup job reaches ``kvorum.settings``, which backs up the cluster's settings."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Mapping
 
-from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.places.model import Place
 from kvorum.core.recovery import Log
 
 
@@ -10,5 +11,5 @@ class ClusterSettings(ABC):
     """The interface of the service that backs up the cluster's settings."""
 
     @abstractmethod
-    async def back_up(self, options: BackupOptions, log: Log) -> None:
-        """Back them up to a job's places, with its retention. Raises ``KvorumError``."""
+    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log) -> None:
+        """Back them up to a place, and apply a retention there. Raises ``KvorumError``."""

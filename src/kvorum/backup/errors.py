@@ -20,7 +20,13 @@ class DamagedArchive(BackupError):
     """A file is not a VMA archive, or is damaged or incomplete. The message says what is wrong with it."""
 
     default_code = ErrorCode.BACKUP_DAMAGED
+    piece = ""
+    """The path of the piece that can't be read, in a backup that has pieces."""
 
 
 class DamagedSource(BackupError):
     """A worker process has found the archive that it reads damaged."""
+
+    def __init__(self, message: str, piece: str = "") -> None:
+        super().__init__(message)
+        self.piece = piece

@@ -38,7 +38,7 @@ async def running(
         except KvorumError as error:
             if (vmids := watch.local_guests(store, [job])) or watch.answers_for(store, job):
                 await reporter.notify_not_started(job, str(error))
-                await reporter.record_failure(vmids)
+                await reporter.record_failure(vmids, job.id)
                 services.get(TaskRunner).start(_failing(job, vmids, error), "root@pam")
             raise
 

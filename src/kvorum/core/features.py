@@ -54,7 +54,9 @@ QUIET_RUNS = Feature("quiet-runs", "A replication job's option 'freeze'", "0.6")
 STATE_INDEX = Feature("state-index", "The index of a guest's earlier states", "0.6")
 THINNED_POINTS = Feature("thinned-points", "A replication job's option 'prune-points'", "0.6")
 SNAPSHOT_JOBS = Feature("snapshot-jobs", "A snapshot job", "0.6")
+BACKUP_PLACES = Feature("backup-places", "A place off site, an own retention or restic on two nodes", "0.6")
 FEATURES = (
+    BACKUP_PLACES,
     SNAPSHOT_JOBS,
     STATE_INDEX,
     THINNED_POINTS,

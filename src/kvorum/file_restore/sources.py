@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.restore.containers import CACHED_PIECES
 from kvorum.backup.restore.plan import CONFIG
+from kvorum.backup.restore.remote import CACHED_PIECES
 from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve

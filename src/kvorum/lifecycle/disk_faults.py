@@ -159,13 +159,17 @@ async def check_before_replication(
 
 async def check_before_backup(storages: Storages, config: GuestConfig, disks: Mapping[str, Disk]) -> None:
     """Like ``check_before_replication``. A backup of a damaged disk would displace sound ones."""
-    try:
-        damage = await _damage(storages, local_volumes(storages, disks))
-    except (KvorumError, OSError):
-        return  # the backup says more
-    if damage:
+    if damage := await known_damage(storages, disks):
         timeline = config.type.timeline(config.vmid)
         raise DiskDamaged(f"{config.label}: {damage}, so no backup was made; see '{timeline}'")
+
+
+async def known_damage(storages: Storages, disks: Mapping[str, Disk]) -> str:
+    """Returns a clause about the first local disk that is damaged, or "" if none is known to be."""
+    try:
+        return await _damage(storages, local_volumes(storages, disks))
+    except (KvorumError, OSError):
+        return ""
 
 
 def _is_out_of_space(error: KvorumError) -> bool:

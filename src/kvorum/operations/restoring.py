@@ -54,6 +54,8 @@ class RestoreOptions:
     """Whether to shut down the guest that is overwritten."""
     keeps_present: bool = False
     """Whether the overwritten guest keeps its snapshots, and gets one more that undoes the restore."""
+    skips_damage: bool = False
+    """Whether the pieces of a VM's backup that can't be read become zeros."""
 
 
 class Restoring(ABC):

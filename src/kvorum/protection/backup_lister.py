@@ -27,7 +27,7 @@ from kvorum.core.memo import Memo
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.protection import backup_lists
 from kvorum.protection.backup_lists import KEYS, BackupList, Entry
-from kvorum.storage import StorageEntry, Storages, identities, statistics
+from kvorum.storage import StorageEntry, Storages, identities, pins, statistics
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.host.probe import Probe
 from kvorum.storage.kind import StorageKind
@@ -62,6 +62,8 @@ class _Watch:
         self.devices = Probe(f"devices of storage '{entry.id}'", self._beside)
         self.neighbours: list[StorageKind] = []
         """The other storages for disks. ``devices`` compares them with this one."""
+        self.pinned: list[str] = []
+        """The volume ids of the protected backups in the last listing."""
         self.disks: dict[str, tuple[str, ...]] = {}
         """The disks of the newest backups, by volume id."""
         self.unreadable_until: dict[str, float] = {}
@@ -75,6 +77,7 @@ class _Watch:
 
     def _list(self) -> _Listed:
         volumes = self._kind.list_blocking(None, ("backup",))
+        self.pinned = [each.volid for each in volumes if each.protected]
         ids = {(v.vmid, backup_lists.owner_of(v.identity), v.ctime): v.volid for v in volumes}
         return [(each, ids[each.vmid, each.owner, each.time]) for each in backup_lists.entries_of(volumes)]
 
@@ -204,6 +207,7 @@ class BackupLister:
             watch.recall(listed, overdue.decode(records.data) if records and listed else {})
             beside = await self._beside(watch) if listed else ()
             watch.result = BackupList(watch.entry.id, began, watch.entries(listed), beside)
+            await self._note_pins(watch)
             if is_quiet and await self._read_disks(watch, listed):
                 watch.result = replace(watch.result, entries=watch.entries(listed))
         watch.rests_until = ended + min(REST * (ended - started), _MAX_REST_S)
@@ -211,6 +215,11 @@ class BackupLister:
         watch.due_at = watch.rests_until + (RETRY_S if result.error or is_late else every_s)
         watch.task = None
         self._reconciler.wake()
+
+    async def _note_pins(self, watch: _Watch) -> None:
+        if self._changes(watch.entry) == watch.changes:  # otherwise the listing may lack a new pin
+            with contextlib.suppress(KvorumError):  # the next listing tries again
+                await pins.note_all(self._store, watch.entry, watch.pinned)
 
     async def _beside(self, watch: _Watch) -> tuple[str, ...]:
         own, neighbours = watch.entry, []

@@ -91,6 +91,8 @@ def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
             continue
         key, test = (volume.vmid, owner_of(volume.identity)), volume.verification
         entry = found.get(key) or Entry(*key, volume.ctime, name=_name_of(volume))
+        if test is not None and test.damaged is not None and max(volume.ctime, test.time) < entry.time:
+            test = None  # a backup that began after the damage was known has been read back in full
         if test is not None and entry.tested < test.time < _LAST_TIME and not entry.has_failed:
             entry = replace(entry, tested=test.time, passed=test.state == "ok", tested_backup=volume.ctime)
         found[key] = entry

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.registry import owners
-from kvorum.protection.verdict import Code, Level
+from kvorum.protection.verdict import Code, Level, Statement
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.store import Store
 
@@ -21,10 +23,18 @@ async def find_problems(store: Store, verdicts: Verdicts) -> list[Problem]:
     }
     local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
     return [
-        describe[verdict.backup[0].code](vmid, verdict.type.noun)
+        _naming_job(describe[verdict.backup[0].code](vmid, verdict.type.noun), verdict.backup[0])
         for vmid, verdict in verdicts.of_backups(local).items()
         if verdict.backup_level is Level.BROKEN
     ]
+
+
+def _naming_job(problem: Problem, finding: Statement) -> Problem:
+    """Says which job has the fault, where the guest's other backups may be fine."""
+    if finding.job is None:
+        return problem
+    message = f"{problem.message} This concerns job '{finding.job}'."
+    return replace(problem, message=message, values={**problem.values, "job": finding.job})
 
 
 def _failed(vmid: int, noun: str) -> Problem:

@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
 import msgspec
+from msgspec import structs
 
 from kvorum.backup.jobs.overdue import BackupState, overdue_at
 from kvorum.core.calendar_event import CalendarEvent
@@ -61,6 +62,7 @@ class Code(StrEnum):
     BACKUP_UNKNOWN = "backup-unknown"
     BACKUP_BESIDE_DISK = "backup-beside-disk"
     BACKUP_SECOND_OFFLINE = "backup-second-offline"
+    BACKUP_COPY_MISSING = "backup-copy-missing"
     BACKUP_ON_NODE = "backup-on-node"
     BACKUP_LEAVES_OUT = "backup-leaves-out"
     BACKUP_LACKS = "backup-lacks"
@@ -113,6 +115,8 @@ class Statement(msgspec.Struct, frozen=True):
     """Why a synchronous replica is not in sync, in the words of the guest's node."""
     places: tuple[str, ...] | None = None
     """The nodes or storages that have the backup, unless ``storage`` says it all."""
+    job: str | None = None
+    """The backup job that a fault concerns."""
 
 
 class Job(NamedTuple):
@@ -126,6 +130,8 @@ class Job(NamedTuple):
     has_folder: bool = False
     second_storage: str = ""
     second_node: str = ""
+    offsite_storage: str = ""
+    id: str = ""
 
 
 class Ha(NamedTuple):
@@ -186,6 +192,8 @@ class Verdict:
     """The start of the newest backup, in Unix seconds. The record counts where Kvorum can't look."""
     storages: frozenset[str] = frozenset()
     """The storages that have backups of the guest."""
+    jobs: Mapping[str, Sequence[Statement]] = field(default_factory=dict)
+    """The state of each job's own backups, and then the faults of its further places, by the job's id."""
 
     @property
     def type(self) -> GuestType:
@@ -217,6 +225,7 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
     moves = facts.has_peers and not facts.layout.is_template
     newest = backups[0][1].time if backups else 0
     doubt = _doubt(facts, stock, newest)
+    jobs = {job.id: _of_job(job, facts, stock, backups, now) for job in facts.jobs if job.runs_here}
     if "backup" in facts.waived and not facts.jobs:
         findings, test = [Statement(Code.BACKUP_NEEDLESS, Level.NOTE)], None
     else:
@@ -227,7 +236,14 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
         if test is not None and test.level is Level.BROKEN and state.level is not Level.BROKEN:
             failed = [each for each in backups if each[1].has_failed]
             state = _about(Code.BACKUP_TEST_FAILED, Level.BROKEN, facts, failed)
-        findings = [state, *_shared_risks(facts, stock, backups, now), *_missing_disks(facts, backups)]
+        in_places = [each for _, *faults in jobs.values() for each in faults]
+        risks = [
+            each
+            for each in _shared_risks(facts, stock, backups, now)
+            if not (in_places and each.code is Code.BACKUP_BESIDE_DISK)  # the missing copy is the cause
+        ]
+        states = _worst_first(state, [each[0] for each in jobs.values()])
+        findings = [*states, *in_places, *risks, *_missing_disks(facts, backups)]
     return Verdict(
         facts,
         tuple(findings),
@@ -236,6 +252,7 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
         test,
         max(newest, int(facts.record.last_success) if doubt else 0) or None,
         frozenset(place.storage for place, _ in backups),
+        jobs,
     )
 
 
@@ -256,6 +273,84 @@ def _about(code: Code, level: Level, facts: Facts, backups: _Backups, cause: str
         names = [place.node or place.storage for place in places]
     named = None if names == [first.storage] else tuple(sorted(set(names)))
     return Statement(code, level, newest.time, first.storage, first.node or None, cause, places=named)
+
+
+def _of_job(job: Job, facts: Facts, stock: Stock, backups: _Backups, now: float) -> list[Statement]:
+    """Judges one job by its own runs, and by what lies in each of its places."""
+    record = facts.record.jobs.get(job.id) or BackupState()
+    own = replace(facts, jobs=[job], record=record)
+    storages = {job.storage or record.storage}
+    if stock.place(record.storage, record.node) in stock.silent:  # as after a failover
+        storages |= {job.second_storage, job.offsite_storage}
+    is_known = bool(job.storage or job.has_folder or record.storage)  # else the node's defaults choose it
+    found = [each for each in backups if each[0].storage in storages or not is_known]
+    if job.has_folder and not record.ended and not record.last_failure:
+        own, found = replace(facts, jobs=[job]), list(backups)
+    state = _backup_state(own, found, _doubt(own, stock, found[0][1].time if found else 0), now)
+    if state.code is Code.BACKUP_OK and all(
+        entry.has_failed for _, entry in found if entry.time == state.time
+    ):
+        state = _about(Code.BACKUP_TEST_FAILED, Level.BROKEN, facts, found)
+    state = structs.replace(state, storage=state.storage or job.storage or None)
+    faults = _missing_copies(job, facts, stock, backups, now) if state.code is Code.BACKUP_OK else ()
+    return [structs.replace(each, job=job.id or None) for each in (state, *faults)]
+
+
+def _worst_first(overall: Statement, of_jobs: Sequence[Statement]) -> list[Statement]:
+    """Returns the state of all backups, unless a job has a graver one. Other jobs' faults follow."""
+    faults = sorted(
+        (each for each in of_jobs if each.level is not Level.FINE), key=lambda e: -_RANKS[e.level]
+    )
+    if not faults:
+        return [overall]
+    if _RANKS[faults[0].level] > _RANKS[overall.level] or (
+        len(of_jobs) > 1 and faults[0].code is overall.code
+    ):
+        return faults
+    return [overall, *(each for each in faults if len(of_jobs) > 1 and each.code is not overall.code)]
+
+
+def _missing_copies(
+    job: Job, facts: Facts, stock: Stock, backups: _Backups, now: float
+) -> Iterator[Statement]:
+    """Yields a finding for each further place of a job that lacks a sound and recent copy."""
+    recent = {
+        place for place, each in backups if not each.has_failed and now <= overdue_at(job.event, each.time)
+    }
+    first = stock.place(job.storage or facts.record.storage, facts.record.node or facts.node)
+    for place in _further_places(job, first.storage, first.node or facts.node, stock):
+        needed = 2 if place.storage == first.storage else 1
+        if sum(each.storage == place.storage for each in recent) >= needed:
+            continue
+        # After a failover, the first place is the one that is out of reach.
+        place = first if needed == 2 and first in stock.silent else place
+        silence = stock.silent.get(place, None if place in stock.listed_at else Silence.UNUSABLE)
+        found = Statement(Code.BACKUP_SECOND_OFFLINE, Level.GAP, None, place.storage, place.node or None)
+        if silence is None:
+            time = next(
+                (entry.time for each, entry in backups if each == place and not entry.has_failed), None
+            )
+            yield structs.replace(found, code=Code.BACKUP_COPY_MISSING, time=time)
+        elif silence in (Silence.UNLISTED, Silence.TOO_OLD):
+            yield structs.replace(found, code=Code.BACKUP_UNKNOWN, level=Level.UNKNOWN, cause=silence)
+        else:
+            yield found
+
+
+def _further_places(job: Job, first: str, writer: str, stock: Stock) -> Iterator[Place]:
+    """Yields the places to which the node ``writer`` copies a job's backups."""
+    if job.second_node:
+        from kvorum.backup.twins.places import other_node  # loaded only where it is used
+
+        storage = job.second_storage or first
+        listed, silent = (
+            {p.node for p in each if p.storage == storage} for each in (stock.listed_at, stock.silent)
+        )
+        yield stock.place(storage, other_node(writer, job.second_node, listed | silent, listed))
+    elif job.second_storage:
+        yield stock.place(job.second_storage, writer)
+    if job.offsite_storage:
+        yield stock.place(job.offsite_storage, writer)
 
 
 def _backup_state(facts: Facts, backups: _Backups, doubt: Statement | None, now: float) -> Statement:
@@ -335,9 +430,7 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     storages = facts.layout.storages
     with_disks = {place for place in places if stock.shares_device(place, storages)}
     apart = [place for place in places if place not in with_disks or place.node not in ("", facts.node)]
-    if not apart and (away := _offline_place(facts, stock)):
-        yield Statement(Code.BACKUP_SECOND_OFFLINE, Level.GAP, storage=away.storage, node=away.node or None)
-    elif not apart:
+    if not apart:
         cause = None if places[0].storage in storages else "device"
         yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage, cause=cause)
     elif storages - stock.shared and all(place.node == facts.node for place in apart):
@@ -345,22 +438,6 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     # Any other local storage may be a USB disk.
     elif all(place.node and (place in with_disks or place.storage == "local") for place in apart):
         yield Statement(Code.BACKUP_IN_CLUSTER, Level.NOTE)
-
-
-def _offline_place(facts: Facts, stock: Stock) -> Place | None:
-    """Returns one of a job's two places that is out of reach. After a failover, that is the first one."""
-    writer = facts.record.node or facts.node
-    for job in (each for each in facts.jobs if each.second_storage or each.second_node):
-        storage, node = job.second_storage or job.storage, writer
-        if job.second_node:
-            from kvorum.backup.twins.places import other_node  # loaded only where it is used
-
-            holders = {each.node for each in (*stock.listed_at, *stock.silent) if each.storage == storage}
-            node = other_node(writer, job.second_node, holders, holders)
-        for place in (stock.place(job.storage, writer), stock.place(storage, node)):
-            if stock.silent.get(place) in (Silence.OFFLINE, Silence.UNREACHABLE):
-                return place
-    return None
 
 
 def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:

@@ -161,10 +161,13 @@ class Verdicts:
             with contextlib.suppress(ValueError):  # a job without a valid schedule never runs
                 event, has_folder = CalendarEvent.parse(options.get("schedule", "")), "dumpdir" in options
                 storage = "" if has_folder else options.get("storage", "")
-                second = options.get("second-storage", ""), options.get("second-node", "")
+                job = Job(
+                    event, storage, True, has_folder, options.get("second-storage", ""),
+                    options.get("second-node", ""), options.get("offsite-storage", ""), section.id,
+                )  # fmt: skip
                 for vmid in coverage.covered([section], owner_of, user_cfg):
                     runs_here = options.get("node") in (None, owner_of.get(vmid))
-                    jobs.setdefault(vmid, []).append(Job(event, storage, runs_here, has_folder, *second))
+                    jobs.setdefault(vmid, []).append(job._replace(runs_here=runs_here))
         return jobs
 
     def _read_stock(self) -> Stock:

@@ -128,11 +128,20 @@ def views(base: Base) -> None:
     base.services.get(Recovery).add(service.finisher)
 
 
+@component("backup.places")
+def backup_places(base: Base) -> None:
+    from kvorum.backup.places.pruner import Pruner
+
+    base.services.add(Pruner, Pruner(base.store, base.storages, base.peers))
+
+
 @component(
-    "backup.vzdump", files=["jobs.cfg"], records=["{state}/backups", "{state}/backup-runs"], needs=["views"]
-)
+    "backup.vzdump", files=["jobs.cfg"], records=["{state}/backups", "{state}/backup-runs"],
+    needs=["views", "backup_places"],
+)  # fmt: skip
 def backups(base: Base) -> Part:
     from kvorum.backup import service as backup_service
+    from kvorum.backup.places.pruner import Pruner
     from kvorum.backup.vzdump.defaults import DefaultsFile
     from kvorum.backup.vzdump.guest import GuestBackups
     from kvorum.backup.vzdump.hold import Holds
@@ -144,7 +153,7 @@ def backups(base: Base) -> Part:
     manager = get(GuestManager)
     holds = add(Holds, Holds(manager, base.storages, state / "backups"))
     reporter = BackupReporter(store, get(Notifier), add(DefaultsFile, DefaultsFile()))
-    guests = add(GuestBackups, GuestBackups(manager, base.storages, get(PointsInTime), holds, get(Views)))
+    guests = add(GuestBackups, GuestBackups(manager, get(Pruner), get(PointsInTime), holds, get(Views)))
     jobs = add(BackupJobs, BackupJobs(manager, guests, reporter, state / "backup-runs"))
     get(Recovery).add(holds.finisher, jobs.finisher)
     return backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
@@ -172,7 +181,7 @@ def snapshot_jobs(base: Base) -> Part:
     records=["{state}/restore-tests"], needs=["views"],
 )  # fmt: skip
 def restores(base: Base) -> Part:
-    from kvorum.backup.restore.containers import RemoteTars, StoredBlocks
+    from kvorum.backup.restore.containers import RemoteContainers, StoredBlocks
     from kvorum.backup.restore.remote import Exports, RemoteArchives
     from kvorum.backup.restore.requests import RestoreWork
     from kvorum.backup.restore.restore import Restores
@@ -187,19 +196,25 @@ def restores(base: Base) -> Part:
     local = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
     remote = RemoteArchives(base.peers, base.paths.exports_run)
     add(Restoring, RestoreWork(local, remote))
-    add(RemoteBackups, RemoteTars(remote))
+    add(RemoteBackups, RemoteContainers(remote, get(Views)))
     add(BlockBackups, StoredBlocks(storages, get(Views)))
     removal = Removal(manager, storages, unfinished)
     tests = add(RestoreTests, RestoreTests(manager, storages, local, removal, state / "restore-tests"))
     get(Recovery).add(tests.finisher)
-    return add(Exports, Exports(base.store, base.paths.exports_run)).running()
+    return add(Exports, Exports(base.store, storages, base.paths.exports_run)).running()
 
 
-@component("backup.twins", records=["{state}/owed-copies", "{state}/backup-copies"], needs=["restores"])
+@component(
+    "backup.twins",
+    records=["{state}/owed-copies", "{state}/backup-copies"],
+    needs=["restores", "backup_places"],
+)
 def twins(base: Base) -> Part:
+    from kvorum.backup.cluster_settings import ClusterSettings
+    from kvorum.backup.places.pruner import Pruner
     from kvorum.backup.restore.remote import Exports
     from kvorum.backup.twins.copier import Copier
-    from kvorum.backup.twins.debts import CHECK, Twins
+    from kvorum.backup.twins.debts import CHECK, Reach, Twins
     from kvorum.backup.twins.writer import Writer
     from kvorum.container.volumes.views import Views
 
@@ -207,7 +222,8 @@ def twins(base: Base) -> Part:
     writer = Writer(get(GuestManager), get(Views), state / "backup-copies", base.paths.exports_run)
     get(Recovery).add(add(Writer, writer).finisher)
     copier = Copier(store, base.storages, base.peers, writer, get(Exports))
-    owed = add(Twins, Twins(store, base.storages, base.tasks, copier, state / "owed-copies"))
+    places = Reach(copier, get(Pruner), lambda: get(ClusterSettings))
+    owed = add(Twins, Twins(store, base.storages, base.tasks, places, state / "owed-copies"))
     base.services.checks.add(CHECK, owed.problems, on=[owed.changed.watch])
     return owed.running()
 

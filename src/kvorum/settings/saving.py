@@ -13,9 +13,8 @@ from pathlib import Path
 
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.jobs import backup_jobs
-from kvorum.backup.twins import places
+from kvorum.backup.places.model import Place
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import SETTINGS_BACKUP
@@ -81,34 +80,19 @@ class Saver(ClusterSettings):
         self._store, self._storages, self._peers, self.root = store, storages, peers, root
         self._turn = asyncio.Lock()
 
-    async def back_up(self, options: BackupOptions, log: Log) -> None:
-        if not options.storage:
-            raise KvorumError("they need a storage instead of 'dumpdir'")
+    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log) -> None:
         if restore_marker.is_paused(self._store):  # a half-restored cluster must not pass for the newest
             log.line(f"the cluster's settings are not backed up {restore_marker.UNTIL}")
-            return
-        is_first = keys.stored(self._store) is None
-        await self.save(options.storage, options.rules, log)
-        if is_first:
-            log.line("keep their key outside the cluster: pvecm settings key > FILE")
-        try:
-            if options.second is not None:
-                await self._save_at(
-                    places.second_place(self._store, self._storages, options.second), options.rules, log
-                )
-        except KvorumError as error:
-            log.warn(f"the cluster's settings are missing in their second place: {error}")
-
-    async def _save_at(self, place: places.Place, rules: Mapping[str, int], log: Log) -> None:
-        if place.node == self._store.node:
+        elif place.node == self._store.node:
+            is_first = keys.stored(self._store) is None
             await self.save(place.storage, rules, log)
-        elif self._can_answer(place.node):
+            if is_first:
+                log.line("keep their key outside the cluster: pvecm settings key > FILE")
+        else:
             text = ",".join(f"{name}={min(count, 9999)}" for name, count in rules.items() if count)
             request, path = {"storage": place.storage, "rules": text}, PATH.format(node=place.node)
             await self._peers.call(place.node, "POST", path, request, timeout=3 * READ_S)
             log.line(f"the cluster's settings are also on node '{place.node}'")
-        else:
-            log.line(f"node '{place.node}' gets the cluster's settings with the job's next run")
 
     def _can_answer(self, node: str) -> bool:
         return self._store.membership.is_online(node) and node_versions(self._store).has(

@@ -21,9 +21,12 @@ import msgspec
 
 from kvorum.backup.pbs import formats
 from kvorum.backup.pbs.session import Session
+from kvorum.backup.places import retention
+from kvorum.backup.places.model import Backup, Copy, Place
+from kvorum.backup.places.retention import Side
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageError, StorageKind, prune
+from kvorum.storage import StorageError, StorageKind
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, Row
 from kvorum.storage.kinds.pbs.server import Action, Client, Server
@@ -69,9 +72,12 @@ def names_in(texts: Iterable[str]) -> list[Name]:
 
 def expired(new: Name, others: Iterable[Name], rules: Mapping[str, int]) -> list[Name]:
     """Returns the older archives of a new one's series that the rules don't keep."""
-    names = [new, *sorted((n for n in others if n.series == new.series and n < new), reverse=True)]
-    kept = prune.indexes_to_keep([datetime.datetime.fromtimestamp(name.time) for name in names], rules)
-    return [name for index, name in enumerate(names) if index not in kept]
+    names = {str(name): name for name in (new, *others) if name.series == new.series and name <= new}
+    copies = [
+        Copy(Backup(name.series, datetime.datetime.fromtimestamp(name.time)), Place("", name.node), text)
+        for text, name in names.items()
+    ]
+    return [names[each.name] for each in retention.expired([Side(copies, rules)])]
 
 
 class Shelf(ABC):
@@ -162,7 +168,7 @@ class _Repository(Shelf):
     async def remove(self, names: Sequence[Name]) -> None:
         if ids := [row.id for row in await self._rows() if {*row.tags} & {*map(str, names)}]:
             with contextlib.suppress(RepositoryLocked):  # another node is writing; the next job removes them
-                await self.kind.run_locked("forget", *ids)
+                await self.kind.forget(ids)
 
     async def _rows(self) -> list[SnapshotRow]:
         text = await self._run("snapshots", "--json", "--tag", _TAG)

@@ -11,7 +11,7 @@ from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missin
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.storage import prune
+from kvorum.storage import pins, postponed, prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
@@ -113,5 +113,6 @@ FILES = (
         rename_node=_NODES.rename,
         remove_node=_remove_node,
     ),
-    *map(ClusterFile, (*PASSWORD_FILES, *keyring.FILES, OWN_CONF, CLUSTER_CONF)),
+    *map(ClusterFile, (*PASSWORD_FILES, *keyring.FILES, OWN_CONF, CLUSTER_CONF, postponed.FILE)),
+    ClusterFile(pins.FILE, rename_node=lambda text, old, new: text.replace(f'/{old}"', f'/{new}"')),
 )

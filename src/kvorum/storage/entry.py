@@ -42,6 +42,11 @@ class KindDeclaration:
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
 
     @classmethod
+    def takes_password(cls, entry: StorageEntry) -> bool:
+        """Returns whether the cluster keeps the password that encrypts a storage's backups."""
+        return cls.encrypted
+
+    @classmethod
     def conflict(cls, entry: StorageEntry, other: StorageEntry) -> str:
         """Returns why a new storage can't be added beside ``other``, and what to do; or ""."""
         return ""
@@ -125,6 +130,10 @@ class StorageEntry:
     def shared(self) -> bool:
         """Whether all nodes with this storage see the same data."""
         return self.kind.is_on_server(self) or is_on(self.options.get("shared"))
+
+    def flag(self, key: str) -> bool:
+        """Returns whether a boolean setting is on."""
+        return is_on(self.options.get(key))
 
     @property
     def disabled(self) -> bool:

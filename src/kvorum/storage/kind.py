@@ -39,6 +39,7 @@ from kvorum.storage.model import (
 )
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.opened import OpenVolumes
+from kvorum.storage.postponed import PostponedRemovals
 from kvorum.storage.space import Need
 
 T = TypeVar("T")
@@ -84,6 +85,7 @@ class NodeResources:
     leases: Leases
     storage: Callable[[str], StorageKind]
     """Returns another storage of this node, by its id."""
+    postponed: PostponedRemovals
     guests_dir: Path = Path("/run/qemu-server")
     """A folder in memory that guests' users may enter."""
     text_of: Callable[[str], str] = lambda path: ""

@@ -128,7 +128,7 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
         return cls(total=total, used=total - free, avail=avail)
 
 
-class Verification(msgspec.Struct, frozen=True, kw_only=True):
+class Verification(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The result of a backup's last restore test, which checks whether the restored guest starts."""
 
     state: Literal["ok", "failed"]
@@ -136,6 +136,8 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     """The end of the test, in Unix seconds."""
     text: str
     """A text that says what the restore test observed, or why it failed."""
+    damaged: str | None = None
+    """Set if the backup's data has proved damaged: the piece that can't be read, or else ""."""
 
 
 class Volume(msgspec.Struct, frozen=True, kw_only=True):

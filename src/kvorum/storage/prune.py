@@ -7,21 +7,15 @@ way.
 The rules apply in the order of ``RULES``, and each rule skips the periods that earlier rules have covered.
 For example, if ``keep-last`` has kept a backup from today, ``keep-daily=7`` keeps backups from seven earlier
 days.
-
-Protected and renamed backups are always kept, and don't count towards any rule. Guests that had the same
-id are different guests, so the backups of one never displace those of another.
 """
 
 from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
 
 from kvorum.core import property_string
-from kvorum.storage.identities import ORIGINAL
-from kvorum.storage.model import Volume
 
 _PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
     "keep-hourly": lambda at: (at.year, at.month, at.day, at.hour),
@@ -35,26 +29,11 @@ FORM = rf"keep-all=[01]|(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}}(?:,(?:{'|'.join(R
 """A regular expression that matches a valid ``prune-backups`` setting."""
 _NAME = re.compile(
     r"backup/vzdump-(?P<type>qemu|lxc)-(?P<vmid>\d+)-(?P<at>\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)\."
-    r"(?:(?:vma|tar|tgz)(?:\.(?:gz|lzo|zst|bz2))?|restic)"
+    r"(?:(?:vma|tar|tgz)(?:\.(?:gz|lzo|zst|bz2))?|restic(?:-[0-9a-f]{8})?)"
 )
 _SERVER_NAME = re.compile(r"backup/(?P<type>vm|ct)/(?P<vmid>[0-9]+)/(?P<at>[0-9-]{10}T[0-9:]{8}Z)")
 """Matches the name of a backup on a Proxmox Backup Server. Its time is in UTC."""
 _MAX_KEEP = 10_000
-
-
-@dataclass(frozen=True, slots=True)
-class Backup:
-    """A backup, with the decision whether to prune it.
-
-    ``mark`` is ``keep``, ``remove``, ``protected`` or ``renamed``. A backup counts as renamed if it has a
-    non-standard name. Protected and renamed backups are kept.
-    """
-
-    volid: str
-    type: str
-    vmid: int | None
-    ctime: int
-    mark: str
 
 
 def parse(text: str) -> dict[str, int]:
@@ -86,49 +65,6 @@ def parse_limited(text: str, most: int, plural: str) -> dict[str, int]:
             f"'{text[:80]}' must keep 1 to {most} {plural}; write rules such as keep-last=3,keep-hourly=24"
         )
     return rules
-
-
-def mark_backups(
-    volumes: Iterable[Volume], rules: Mapping[str, int], doubted: Container[str] = ()
-) -> list[Backup]:
-    """Decides which backups to keep, by retention rules such as ``{"keep-last": 3}``.
-
-    Returns every backup with the decision in its ``mark``, grouped by guest and newest first. A backup that
-    has failed its test displaces only others that have failed. The volume ids in ``doubted`` count as failed.
-    """
-    groups: dict[tuple[str, int, str], list[tuple[datetime.datetime, Volume]]] = {}
-    result: list[Backup] = []
-    for volume in volumes:
-        parsed = parse_backup_name(volume.volid)
-        if parsed is None:
-            result.append(Backup(volume.volid, "unknown", volume.vmid, volume.ctime, "renamed"))
-            continue
-        type, vmid, backup_time = parsed
-        if volume.protected:
-            result.append(Backup(volume.volid, type, vmid, _unix_time(backup_time), "protected"))
-        else:
-            groups.setdefault((type, vmid, volume.identity or ORIGINAL), []).append((backup_time, volume))
-    for (type, vmid, _), backups in groups.items():
-        backups.sort(key=lambda backup: (_unix_time(backup[0]), backup[1].volid), reverse=True)
-        times = [backup_time for backup_time, _ in backups]
-        sound = [
-            index
-            for index, (_, volume) in enumerate(backups)
-            if not volume.has_failed and volume.volid not in doubted
-        ]
-        keep_indexes = indexes_to_keep(times, rules) - {*sound}
-        keep_indexes |= {sound[place] for place in indexes_to_keep([times[index] for index in sound], rules)}
-        result += [
-            Backup(
-                volume.volid,
-                type,
-                vmid,
-                _unix_time(backup_time),
-                "keep" if index in keep_indexes else "remove",
-            )
-            for index, (backup_time, volume) in enumerate(backups)
-        ]
-    return sorted(result, key=lambda backup: (backup.type, backup.vmid or 0, -backup.ctime, backup.volid))
 
 
 def indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
@@ -169,8 +105,3 @@ def is_of_container(volid: str) -> bool:
     """Returns whether a backup has the standard name of a container's."""
     parsed = parse_backup_name(volid)
     return parsed is not None and parsed[0] == "lxc"
-
-
-def _unix_time(backup_time: datetime.datetime) -> int:
-    """Converts the time in a backup's name, which is the node's local time, to Unix seconds."""
-    return int(backup_time.timestamp())

@@ -31,6 +31,8 @@ Statuses: TypeAlias = Mapping[str, StorageStatus]
 """The space of some storages, by their ids. A storage that does not answer is missing."""
 
 RESERVE_FRACTION = 0.05
+BESIDE_DISKS = 3
+"""A backup leaves this many times the reserve beside guests' disks. At twice, earlier replicas give way."""
 WATCH_S = 2.0
 """The longest pause between two looks at a storage during a copy."""
 MIN_WATCH_S = 0.05
@@ -65,6 +67,7 @@ def shortage(
     node: str,
     promised_bytes: int = 0,
     replaces: bool = False,
+    reserves: int = 1,
 ) -> str:
     """Returns why ``needed_bytes`` don't fit on a storage, as a clause, or "" if they fit.
 
@@ -72,7 +75,7 @@ def shortage(
     back at its end (``replaces``) leaves a quarter of that. ``promised_bytes`` is what other operations have
     yet to write. A storage of unknown size takes anything.
     """
-    reserve = reserve_bytes(status) // (4 if replaces else 1)
+    reserve = reserves * reserve_bytes(status) // (4 if replaces else 1)
     if not status.total or needed_bytes + promised_bytes + reserve <= status.avail:
         return ""
     has = f"storage '{storage}' on node '{node}' has {_size(status.avail)} free"
@@ -113,6 +116,7 @@ async def guarded(
     node: str,
     before: Statuses,
     replacing: Collection[str] = (),
+    reserves: int = 1,
 ) -> T:
     """Await a copy. Cancels the copy as soon as a storage shrinks into its reserve.
 
@@ -126,11 +130,15 @@ async def guarded(
         await clock.sleep(pause_s)
         with contextlib.suppress(KvorumError, TimeoutError):  # the copy notices a storage that has failed
             for name, now in (await look()).items():
-                reason = shortage(now, 0, storage=name, node=node, replaces=name in replacing)
+                reason = shortage(
+                    now, 0, storage=name, node=node, replaces=name in replacing, reserves=reserves
+                )
                 if reason and now.avail < last.get(name, now).avail and not short.done():
                     short.set_result(reason)
                 last[name] = now
-        pause_s = safe_pause_s(each.avail for each in last.values() if each.total)
+        pause_s = safe_pause_s(
+            each.avail - (reserves - 1) * reserve_bytes(each) for each in last.values() if each.total
+        )
         return None if short.done() else 0.0
 
     async with running(Reconciler("free space", watch)):
@@ -209,13 +217,13 @@ class Room:
     needs: Collection[Need]
     before: Statuses
 
-    async def guard(self, work: Coroutine[Any, Any, T]) -> T:
+    async def guard(self, work: Coroutine[Any, Any, T], *, reserves: int = 1) -> T:
         """Await the copy. Raises ``NoSpace`` as soon as the copy reaches the reserve of a storage."""
         if not (growing := {need.storage for need in self.needs if need.grows}):
             return await work
         return await guarded(
             work, lambda: self.space.look(growing), stopped, node=self.space.node(), before=self.before,
-            replacing=_replacing(self.needs),
+            replacing=_replacing(self.needs), reserves=reserves,
         )  # fmt: skip
 
 

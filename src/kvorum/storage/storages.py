@@ -30,6 +30,7 @@ from kvorum.storage.kinds.registry import KINDS, entry_of, loaded_kinds
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
+from kvorum.storage.postponed import PostponedRemovals
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.space import Space
 from kvorum.storage.volumes import Volumes
@@ -70,7 +71,8 @@ class Storages:
         open_volumes = opened.OpenVolumes(partial(frozen, claimants))
         self._resources = NodeResources(
             partial(password_of, store), paths.state, mounts, open_volumes, store, self.get,
-            paths.guests_run, lambda path: file.text if (file := store.read(path)) else "", store.names,
+            PostponedRemovals(store), paths.guests_run,
+            lambda path: file.text if (file := store.read(path)) else "", store.names,
             partial(guest_devices.attached, store),
         )  # fmt: skip
         readers = BackupReaders(store, self._is_shared)
@@ -158,7 +160,7 @@ class Storages:
 
         Does nothing if this node does not use the storage. See ``StorageKind.try_secrets``.
         """
-        if secrets and entry.available_on(self._store.node):
+        if (secrets or is_new) and entry.available_on(self._store.node):
             kind = KINDS.get(entry.type, StorageKind)
             await kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
 

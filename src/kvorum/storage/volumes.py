@@ -20,6 +20,7 @@ import stat
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Literal
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Signal
@@ -79,10 +80,13 @@ class Volumes:
         self.backup_changes[storage] = time.time()
         self.backups_changed.notify()
 
-    async def save_verification(self, volume: VolumeId, text: str, *, failed: bool) -> None:
+    async def save_verification(
+        self, volume: VolumeId, text: str, *, failed: bool, damaged: str | None = None
+    ) -> None:
         """Record that a backup has passed its test, or has proved bad. Raises ``KvorumError``."""
         self.check_unfrozen(volume, "changed")
-        result = Verification(state="failed" if failed else "ok", time=int(time.time()), text=text)
+        state: Literal["ok", "failed"] = "failed" if failed else "ok"
+        result = Verification(state=state, time=int(time.time()), text=text, damaged=damaged)
         await Backups.of(self._storage(volume.storage)).save_verification(volume, result)
         self.note_changed_backups(volume.storage)
 

@@ -8,12 +8,13 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.backup.places.model import Backup, backup_of
 from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.replication.copies.row import CopyRow
 from kvorum.storage.model import Verification, Volume
-from kvorum.storage.prune import parse_backup_name
+from kvorum.storage.prune import is_of_container
 
 Action = Literal["go-back", "clone", "files", "delete"]
 BACKUP = "backup-"
@@ -157,13 +158,15 @@ def of_backups(
     found: Iterable[tuple[Place, Volume]], home: str, type: GuestType | None, detaches: Sequence[str] = ()
 ) -> list[Entry]:
     """Returns one entry for each backup, with all its places. ``home`` is the guest's node."""
-    twins: dict[tuple[str, bool], list[tuple[Place, Volume]]] = {}
+    copies: dict[Backup, list[tuple[Place, Volume]]] = {}
     for place, volume in found:
-        if (parsed := parse_backup_name(volume.volid)) is not None:
-            is_earlier = bool(volume.earlier) or (type is not None and parsed[0] != type.api)
-            twins.setdefault((f"{BACKUP}{parsed[2]:%Y%m%d-%H%M%S}", is_earlier), []).append((place, volume))
+        if (backup := backup_of(volume)) is not None:
+            copies.setdefault(backup, []).append((place, volume))
     entries = []
-    for (id, is_earlier), group in twins.items():
+    for backup, group in copies.items():
+        id, any_copy = f"{BACKUP}{backup.at:%Y%m%d-%H%M%S}", group[0][1]
+        is_other_type = type is not None and is_of_container(any_copy.volid) != (type is GuestType.CONTAINER)
+        is_earlier = bool(any_copy.earlier) or is_other_type
         group.sort(key=lambda each: (each[1].has_failed, each[0].node != home, each[0].node, each[1].volid))
         volumes = [volume for _, volume in group]
         places = [

@@ -260,6 +260,8 @@ export interface Answers {
       storage: string;
       "second-node"?: string;
       "second-storage"?: string;
+      "second-prune-backups"?: string;
+      "offsite-storage"?: string;
       dumpdir?: string;
       compress?: string;
       zstd?: number | string;
@@ -274,6 +276,7 @@ export interface Answers {
       "prune-backups"?: { [key: string]: number | string } | string;
       remove?: 0 | 1;
       "restore-test"?: 0 | 1;
+      "restore-test-days"?: number | string;
       settings?: 0 | 1;
       maxfiles?: number | string;
       fleecing?: { [key: string]: number | string } | string;
@@ -315,6 +318,8 @@ export interface Answers {
       storage: string;
       "second-node"?: string;
       "second-storage"?: string;
+      "second-prune-backups"?: string;
+      "offsite-storage"?: string;
       dumpdir?: string;
       compress?: string;
       zstd?: number | string;
@@ -329,6 +334,7 @@ export interface Answers {
       "prune-backups"?: { [key: string]: number | string } | string;
       remove?: 0 | 1;
       "restore-test"?: 0 | 1;
+      "restore-test-days"?: number | string;
       settings?: 0 | 1;
       maxfiles?: number | string;
       fleecing?: { [key: string]: number | string } | string;
@@ -1554,6 +1560,28 @@ export interface Answers {
   "GET /kvorum/cluster": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/adopt": { data: string };
   "POST /kvorum/cluster/adopt": { data: string };
+  "GET /kvorum/cluster/backup-results": {
+    data: Array<{
+      id: string;
+      last?: number;
+      faults: Array<{
+        vmid: number;
+        finding: {
+          code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+          level: "fine" | "note" | "unknown" | "gap" | "broken";
+          time?: number;
+          storage?: string;
+          node?: string;
+          cause?: string;
+          names?: Array<string>;
+          percent?: number;
+          reason?: string;
+          places?: Array<string>;
+          job?: string;
+        };
+      }>;
+    }>;
+  };
   "GET /kvorum/cluster/backups": {
     data: Array<{
       vmid: number;
@@ -1829,6 +1857,7 @@ export interface Answers {
   "POST /kvorum/cluster/notifications/targets": { data: null };
   "GET /kvorum/cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/notifications/targets/{}/problems": { data: null };
+  "POST /kvorum/cluster/offsite": { data: Array<string> };
   "GET /kvorum/cluster/problems": { data: Array<{ name: string; subdir: string }> };
   "PUT /kvorum/cluster/problems/acknowledgement": { data: null };
   "GET /kvorum/cluster/protect": {
@@ -1859,7 +1888,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1869,6 +1898,7 @@ export interface Answers {
             percent?: number;
             reason?: string;
             places?: Array<string>;
+            job?: string;
           }>;
         };
         ha: {
@@ -1893,7 +1923,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1903,6 +1933,7 @@ export interface Answers {
             percent?: number;
             reason?: string;
             places?: Array<string>;
+            job?: string;
           }>;
         };
         backup: {
@@ -1927,7 +1958,7 @@ export interface Answers {
             value: string;
           }>;
           findings: Array<{
-            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+            code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
             level: "fine" | "note" | "unknown" | "gap" | "broken";
             time?: number;
             storage?: string;
@@ -1937,6 +1968,7 @@ export interface Answers {
             percent?: number;
             reason?: string;
             places?: Array<string>;
+            job?: string;
           }>;
         };
         targets: Array<string>;
@@ -1969,7 +2001,7 @@ export interface Answers {
       type: "qemu" | "lxc";
       level: "fine" | "note" | "unknown" | "gap" | "broken";
       backup: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1979,9 +2011,10 @@ export interface Answers {
         percent?: number;
         reason?: string;
         places?: Array<string>;
+        job?: string;
       }>;
       test?: {
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -1991,9 +2024,10 @@ export interface Answers {
         percent?: number;
         reason?: string;
         places?: Array<string>;
+        job?: string;
       };
       replica: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -2003,9 +2037,10 @@ export interface Answers {
         percent?: number;
         reason?: string;
         places?: Array<string>;
+        job?: string;
       }>;
       ha: Array<{
-        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
+        code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
         level: "fine" | "note" | "unknown" | "gap" | "broken";
         time?: number;
         storage?: string;
@@ -2015,6 +2050,7 @@ export interface Answers {
         percent?: number;
         reason?: string;
         places?: Array<string>;
+        job?: string;
       }>;
       template?: 0 | 1;
     }>;
@@ -2285,7 +2321,12 @@ export interface Answers {
           shared?: 0 | 1;
           volid?: string;
           protected?: 0 | 1;
-          verification?: { state: "ok" | "failed"; time: number; text: string };
+          verification?: {
+            state: "ok" | "failed";
+            time: number;
+            text: string;
+            damaged?: string;
+          };
         }>;
         actions: Array<"go-back" | "clone" | "files" | "delete">;
         size: number;
@@ -2775,6 +2816,9 @@ export interface Answers {
   "GET /kvorum/nodes/{}/snapshot-jobs/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/snapshot-jobs/{}/run": { data: string };
   "DELETE /kvorum/nodes/{}/snapshot-jobs/{}/snapshots": { data: string };
+  "GET /kvorum/nodes/{}/storage": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/storage/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/storage/{}/repair": { data: string };
   "DELETE /kvorum/nodes/{}/templates": { data: null };
   "GET /kvorum/nodes/{}/updates": {
     data: {
@@ -4107,7 +4151,12 @@ export interface Answers {
       parent?: string;
       notes?: string;
       protected?: 0 | 1;
-      verification?: { state: "ok" | "failed"; time: number; text: string };
+      verification?: {
+        state: "ok" | "failed";
+        time: number;
+        text: string;
+        damaged?: string;
+      };
       identity?: string;
       earlier?: 0 | 1;
       encrypted?: string;
@@ -4350,6 +4399,8 @@ export interface Answers {
       "data-pool"?: string;
       krbd?: 0 | 1;
       repository?: string;
+      "own-password"?: 0 | 1;
+      "append-only"?: 0 | 1;
       sparse?: 0 | 1;
       blocksize?: string;
       mountpoint?: string;
@@ -4420,6 +4471,8 @@ export interface Answers {
       "data-pool"?: string;
       krbd?: 0 | 1;
       repository?: string;
+      "own-password"?: 0 | 1;
+      "append-only"?: 0 | 1;
       sparse?: 0 | 1;
       blocksize?: string;
       mountpoint?: string;

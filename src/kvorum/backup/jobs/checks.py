@@ -36,7 +36,8 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
     yield from _guests(job, known)
     if "maxfiles" in options:
         yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
-    for key, kind in (("second-node", Named.NODE), ("second-storage", Named.BACKUP_STORAGE)):
+    storages = dict.fromkeys(("second-storage", "offsite-storage"), Named.BACKUP_STORAGE)
+    for key, kind in {"second-node": Named.NODE, **storages}.items():
         if options.get(key, AUTO) != AUTO:  # the job still makes the first copy
             yield from missing(job.line_of(key), key, kind, [options[key]], known)
     yield from scripts.problems(job, known)

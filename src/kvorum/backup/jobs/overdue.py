@@ -51,6 +51,8 @@ class BackupState(msgspec.Struct, frozen=True):
     """The node that made the last good backup."""
     disks: tuple[str, ...] | None = None
     """The keys of the disks or mount points in the last good backup. Kvorum 0.4 drops this field."""
+    jobs: Mapping[str, BackupState] = {}
+    """The same for each job of the guest alone, by its id. Kvorum 0.5 drops this field."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""
@@ -68,21 +70,29 @@ def encode(states: Mapping[int, BackupState]) -> bytes:
 
 
 def updated_states(
-    states: Mapping[int, BackupState], covered: Collection[int], existing: Iterable[int], now: float
+    states: Mapping[int, BackupState],
+    covered: Mapping[int, Collection[str]],
+    existing: Iterable[int],
+    now: float,
 ) -> dict[int, BackupState]:
     """Returns a copy of ``states`` that reflects which guests exist and which of them have a backup job.
 
-    ``existing`` has the ids of all guests, and ``covered`` the ids of the guests that have a backup job.
+    ``existing`` has the ids of all guests, and ``covered`` the jobs of each guest that has any.
     Guests that no longer exist are dropped. ``covered_since`` becomes ``now`` for a guest that had no job
     before and has one now. It becomes 0 for a guest without a job.
     """
     updated = {}
     for vmid in existing:
         before = states.get(vmid, BackupState())
-        state = replace(before, covered_since=(before.covered_since or now) if vmid in covered else 0.0)
+        jobs = {id: _covered(before.jobs.get(id, BackupState()), now) for id in covered.get(vmid, ())}
+        state = replace(_covered(before, now if vmid in covered else 0.0), jobs=jobs)
         if state != BackupState():
             updated[vmid] = state
     return updated
+
+
+def _covered(state: BackupState, now: float) -> BackupState:
+    return replace(state, covered_since=now and (state.covered_since or now))
 
 
 def overdue(

@@ -45,7 +45,10 @@ async def record_coverage(store: Store, now: float) -> None:
 
     def change(edit: Edit) -> None:
         owner_of, file = owners(store.guests()), edit.original(FILE)
-        covered = coverage.covered(backup_jobs(store).values(), owner_of, edit.text("user.cfg"))
+        covered: dict[int, list[str]] = {}
+        for job in backup_jobs(store).values():
+            for vmid in coverage.covered([job], owner_of, edit.text("user.cfg")):
+                covered.setdefault(vmid, []).append(job.id)
         before = decode(file.data) if file is not None else {}
         if (updated := updated_states(before, covered, owner_of, now)) != before:
             edit.write(FILE, encode(updated))

@@ -17,6 +17,9 @@ from kvorum.core import plain_text
 from kvorum.interface import Context, NodeName, NodeOnly, OnBehalf, Parameters, Vmid, Where, method
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
 from kvorum.qemu.transport.serving import Endpoint
+from kvorum.storage import Storages
+from kvorum.storage.kinds.restic.repository import Snapshot
+from kvorum.storage.kinds.restic.storage import ResticStorage
 
 ExportId = Annotated[str, Field(pattern=r"^[0-9a-f]{12}$", description="The id that the reader has chosen.")]
 
@@ -42,7 +45,9 @@ class ExportPath(Parameters):
 async def examine(ctx: Context, p: ExamineParameters) -> Examined:
     """Read the configuration in a backup's file, if the user may read that backup."""
     file = await _file(ctx, p)
-    if backups.is_tar(file.name):
+    if isinstance(file, Snapshot):
+        content = await client.inspect_backup(file)
+    elif backups.is_tar(file.name):
         saved = await backups.read_saved(file)
         texts = {backups.CONFIG: saved.config, backups.FIREWALL: saved.firewall}
         configs = {name: plain_text.readable(text) for name, text in texts.items()}
@@ -51,7 +56,7 @@ async def examine(ctx: Context, p: ExamineParameters) -> Examined:
     else:
         content = await client.inspect_backup(str(file))
     identity = await identity_of_backup(p.context(ctx), RestoreOptions(p.vmid, p.archive))
-    return Examined(content=content, identity=identity)
+    return Examined(content=content, identity=identity, has_pieces=isinstance(file, Snapshot))
 
 
 @method("POST", f"{PATH}/{{id}}", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -72,11 +77,13 @@ async def close_export(ctx: Context, p: ExportPath) -> None:
     await ctx.service(Exports).close(p.id)
 
 
-async def _file(ctx: Context, p: _Archive) -> Path:
+async def _file(ctx: Context, p: _Archive) -> Path | Snapshot:
     found = await locate_archive(p.context(ctx), p.archive)
+    if not isinstance(found, Path) and isinstance(kind := ctx.service(Storages).of(found), ResticStorage):
+        return await kind.snapshot_of(found)
     if not isinstance(found, Path):
         raise BackupError(
-            f"node '{p.node}' can send only a backup that is a file, and '{found}' is none; make storage "
+            f"node '{p.node}' can't send '{found}', which is on a backup server; make storage "
             f"'{found.storage}' available on the other node, or restore the backup on node '{p.node}'"
         )
     return found

@@ -10,7 +10,7 @@ from typing import Annotated, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.access import read_users
-from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs import backup_jobs, coverage, rivals
 from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
@@ -18,7 +18,7 @@ from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFil
 from kvorum.backup.vzdump.options import Second
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import SECOND_COPIES, SETTINGS_BACKUP
+from kvorum.core.features import BACKUP_PLACES, SECOND_COPIES, SETTINGS_BACKUP
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.config import GuestConfig
@@ -31,16 +31,28 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.storage import Storages
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import need_feature, node_versions
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
-_NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
+_NUMBERS = frozenset(
+    {"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd", "restore-test-days"}
+)
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
                     "settings", "stdexcludes", "stop"})  # fmt: skip
-_PLACES = frozenset({"storage", "dumpdir", "compress", "second-storage", "second-node"})
+_PLACES = frozenset(
+    {
+        "storage",
+        "dumpdir",
+        "compress",
+        "second-storage",
+        "second-node",
+        "second-prune-backups",
+        "offsite-storage",
+    }
+)
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 
 
@@ -177,6 +189,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
         return file.with_section("vzdump", id, settings)
 
     await change_jobs(ctx.store, add, who=ctx.identity.name)
+    await _warn_of_rivals(ctx, id)
 
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
@@ -194,6 +207,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     await change_jobs(
         ctx.store, lambda file: _updated(ctx, p, settings, file), who=ctx.identity.name, digest=p.digest
     )
+    await _warn_of_rivals(ctx, p.id)
 
 
 def _updated(
@@ -322,25 +336,43 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
 
 
 async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None:
-    """Raise ``KvorumError`` if a job's second place can't work. Warn about nodes that don't know it."""
-    if Second.of(settings, "") is None:
+    """Raise ``KvorumError`` if a job's further places can't work. Warn about nodes that don't know them."""
+    is_new = bool(settings.keys() & {"offsite-storage", "second-prune-backups"})
+    if Second.of(settings, "") is None and not is_new:
         return
     from kvorum.backup.twins import places
 
     if "dumpdir" in settings:
         raise ParameterError({"dumpdir": "a job with a second place needs 'storage' instead"})
     merged, config, store = await _defaults(ctx) | dict(settings), ctx.service(Storages).config(), ctx.store
-    storage = str(merged["storage"])
-    second = Second.of(settings, storage) or Second(storage)
-    places.check(config, store.membership.nodes, storage, second, str(merged["compress"]))
+    places.check(config, store.membership.nodes, merged)
+    first = config.get(str(merged["storage"]))
+    if is_new or ("second-node" in settings and not places.has_files(first)):
+        await need_feature(store, BACKUP_PLACES)
     if message := node_versions(store).missing_feature_message(SECOND_COPIES):
         ctx.warnings.append(f"{message} Until then, those nodes make only the first copy.")
-    users, (job,) = store.read("user.cfg"), GUARDS.parse("").with_section("vzdump", "new", settings).sections
-    guests = coverage.covered([job], owners(store.guests()), users.text if users else "")
-    if guests.intersection(containers(store.guests())) and (
-        reason := places.against_containers(config.get(storage), config.get(second.storage))
-    ):
-        raise ParameterError({"second-storage": reason})
+    (job,) = GUARDS.parse("").with_section("vzdump", "new", settings).sections
+    if _guests(ctx, job).intersection(containers(store.guests())):
+        for key in sorted(settings.keys() & {"second-storage", "offsite-storage"}):
+            if reason := places.against_containers(first, config.get(settings[key])):
+                raise ParameterError({key: reason})
+
+
+def _guests(ctx: Context, job: Section) -> set[int]:
+    users = ctx.store.read("user.cfg")
+    return coverage.covered([job], owners(ctx.store.guests()), users.text if users else "")
+
+
+async def _warn_of_rivals(ctx: Context, id: str) -> None:
+    """Warn if a job and another one remove each other's backups."""
+    defaults, keepers = await _defaults(ctx), {}
+    own = {each.id: each.options.get("prune-backups", "") for each in ctx.service(Storages).config().entries}
+    for job in (job for job in backup_jobs(ctx.store).values() if "dumpdir" not in job.options):
+        rules = own.get(str(job.options.get("storage", defaults["storage"])))
+        options = defaults | ({"prune-backups": rules} if rules else {}) | dict(job.options)
+        keepers[job.id] = rivals.keeper(job.id, _guests(ctx, job), options, own)
+    if (saved := keepers.pop(id, None)) is not None:
+        ctx.warnings.extend(rivals.warnings(saved, keepers.values()))
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:

@@ -40,6 +40,7 @@ def _split_patterns(texts: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(part for text in texts for part in text.split(",") if part)
 
 
+Rules = Annotated[str, AfterValidator(_check_prune_rules), SchemaPattern(prune.FORM)]
 Patterns = Annotated[tuple[str, ...], AfterValidator(_split_patterns)]
 Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: Kvorum reads a container's volumes from a point in time."
@@ -95,6 +96,16 @@ class BackupParameters(Parameters):
         alias="second-storage",
         description="Another storage that keeps a checked copy of each new backup; on 'second-node', if set.",
     )
+    second_prune_backups: Rules | None = Field(
+        None,
+        alias="second-prune-backups",
+        description="The rules for which copies to keep on 'second-storage'. Default: the job's rules.",
+    )
+    offsite_storage: StorageName | None = Field(
+        None,
+        alias="offsite-storage",
+        description="A third place for a checked copy of each new backup. It keeps what its own rules keep.",
+    )
     dumpdir: str | None = Field(
         None,
         description=(
@@ -148,15 +159,13 @@ class BackupParameters(Parameters):
             "'dumpdir'."
         ),
     )
-    prune_backups: Annotated[str, AfterValidator(_check_prune_rules), SchemaPattern(prune.FORM)] | None = (
-        Field(
-            None,
-            alias="prune-backups",
-            description=(
-                "The rules for which backups to keep, such as keep-last=3,keep-daily=7. They replace the "
-                "storage's rules."
-            ),
-        )
+    prune_backups: Rules | None = Field(
+        None,
+        alias="prune-backups",
+        description=(
+            "The rules for which backups to keep, such as keep-last=3,keep-daily=7. They replace the "
+            "storage's rules."
+        ),
     )
     remove: Boolean | None = Field(
         None,
@@ -169,8 +178,16 @@ class BackupParameters(Parameters):
         None,
         alias="restore-test",
         description=(
-            "Afterwards, test one backup: restore it as a VM without a network, start the VM, and remove it."
+            "Afterwards, test one backup: restore it as a VM without a network, start the VM, and remove it. "
+            "The newest backup that has passed is not pruned."
         ),
+    )
+    restore_test_days: int | None = Field(
+        None,
+        alias="restore-test-days",
+        ge=1,
+        le=3650,
+        description="With 'restore-test': test a guest only after so many days, and none with empty disks.",
     )
     cluster_settings: Boolean | None = Field(
         None,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
+from kvorum.core.errors import ParameterError
 from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
 from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.parameters import GuestPath
@@ -36,15 +37,24 @@ class RestoreParameters(GuestPath):
         ),
     )
     live_restore: Boolean = Field(False, alias="live-restore", description=LIVE_RESTORE)
+    skip_damaged: Boolean = Field(
+        False,
+        alias="skip-damaged",
+        description="For restic and backup servers: restore damaged pieces as zeros, and list them.",
+    )
 
 
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/restore", permission=RootOnly(), where=Where.NODE,
         protected=True, task=True, commands=(Command("qmrestore", "archive", "vmid"),))  # fmt: skip
 async def restore(ctx: Context, p: RestoreParameters) -> Work:
     """Restore a VM's configuration and disks from a backup."""
+    if p.skip_damaged and p.live_restore:
+        raise ParameterError(
+            {"skip-damaged": "a live restore can't skip pieces; leave out one of the options"}
+        )
     options = RestoreOptions(
         p.vmid, p.archive, p.storage or "", unique=p.unique, force=p.force, start=p.start,
         live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit, archive_node=p.archive_node or "",
-        shutdown=p.shutdown,
+        shutdown=p.shutdown, skips_damage=p.skip_damaged,
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)

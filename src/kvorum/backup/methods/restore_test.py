@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Collection
 from dataclasses import replace
 
 from pydantic import Field
 
 from kvorum.backup.restore.requests import find_archive
+from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
+from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
@@ -92,15 +96,28 @@ async def _test_container(ctx: Context, p: RestoreTestParameters) -> Work:
     return Work("restoretest", str(vmid), run)
 
 
-async def start_next_test(ctx: Context, storage: str, vmids: Collection[int], log: TaskLog) -> None:
+async def _has_system(ctx: Context, vmid: int) -> bool:
+    """Returns false for empty disks, whose failed boot would say nothing about the backup."""
+    try:
+        return await ctx.service(GuestBackups).data_bytes(vmid) >= LEAST_READ_BYTES
+    except KvorumError:  # the guest has left
+        return False
+
+
+async def start_next_test(
+    ctx: Context, storage: str, vmids: Collection[int], days: int | None, log: TaskLog
+) -> None:
     """Start a restore test for the guest in ``vmids`` that was tested least recently.
 
     The test uses that guest's newest backup on ``storage``. If the test can't start, the backup's ``log``
-    gets a warning.
+    gets a warning. ``days`` is the option ``restore-test-days``.
     """
     try:
         volumes = await ctx.service(Storages).content(storage, None, ("backup",))
-        if (backup := next_backup(volumes, vmids)) is not None:
+        since = time.time() - days * 86400 if days else math.inf
+        if days:
+            vmids = [vmid for vmid in vmids if await _has_system(ctx, vmid)]
+        if (backup := next_backup(volumes, vmids, since)) is not None:
             work = await restore_test(
                 ctx, RestoreTestParameters(node=ctx.store.node, volume=backup.volid, storage=None)
             )

@@ -6,7 +6,9 @@ import msgspec
 from pydantic import Field
 
 from kvorum.backup.errors import DamagedArchive, DamagedSource
-from kvorum.backup.twins.copier import PATH, TASK
+from kvorum.backup.places.model import Place
+from kvorum.backup.places.pruner import PATH, Pruner
+from kvorum.backup.twins.copier import TASK
 from kvorum.backup.twins.writer import Order, Writer
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
@@ -44,6 +46,11 @@ class ExpiredCopy(Parameters):
     volume: str = Field(description="The volume id of the backup.")
 
 
+class PrunedStorage(Parameters):
+    node: NodeName
+    storage: StorageName
+
+
 class CopyTask(Parameters):
     node: NodeName
     upid: str = Field(description="The id of the task that writes a copy.")
@@ -52,7 +59,7 @@ class CopyTask(Parameters):
 @method("GET", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def list_copies(ctx: Context, p: CopiesQuestion) -> list[Volume]:
     """List the backups of a guest on a storage to which a job's retention applies."""
-    return await ctx.service(Writer).listed(p.storage, p.vmid, p.first)
+    return await ctx.service(Pruner).listed(Place(p.storage, ctx.store.node), p.vmid, p.first)
 
 
 @method("POST", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -79,6 +86,14 @@ async def prune_copy(ctx: Context, p: ExpiredCopy) -> None:
     if prune.parse_backup_name(p.volume) is None:
         raise ParameterError({"volume": f"'{p.volume}' is not a backup; write STORAGE:backup/FILE"})
     await ctx.service(Storages).volumes.remove(VolumeId.parse(p.volume))
+
+
+@method("POST", f"{PATH}/reclaim", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def reclaim_space(ctx: Context, p: PrunedStorage) -> str:
+    """Start a task that frees the space of a repository's removed backups, and return the task's id."""
+    place, pruner = Place(p.storage, ctx.store.node), ctx.service(Pruner)
+    work = Work("prunebackups", p.storage, lambda log: pruner.reclaim(place, log))
+    return ctx.service(TaskRunner).start(work, "root@pam")
 
 
 @method("GET", f"{PATH}/task", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -134,7 +134,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         _arguments(requested),
         Recipients.of(merged),
         settings=ctx.service(ClusterSettings) if p.cluster_settings else None,
-        twins=_twins(ctx, p, options, str(merged["compress"])),
+        twins=_twins(ctx, p, options, merged),
     )
     jobs = ctx.service(BackupJobs)
     if p.restore_test and not options.storage:
@@ -150,10 +150,10 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
             await jobs.run(job, log, ctx.identity.name)
         except BackupError:
             if p.restore_test:
-                await start_next_test(ctx, options.storage, vmids, log)
+                await start_next_test(ctx, options.storage, vmids, p.restore_test_days, log)
             raise
         if p.restore_test:
-            await start_next_test(ctx, options.storage, vmids, log)
+            await start_next_test(ctx, options.storage, vmids, p.restore_test_days, log)
 
     return Work("vzdump", str(vmids[0]) if len(vmids) == 1 else "", run)
 
@@ -178,20 +178,21 @@ def _saves_only_settings(ctx: Context, p: VzdumpParameters) -> bool:
     return True
 
 
-def _twins(ctx: Context, p: VzdumpParameters, options: BackupOptions, compress: str) -> SecondCopies | None:
-    """Checks the second place of a run, if it has one."""
-    if (second := options.second) is None:
+def _twins(
+    ctx: Context, p: VzdumpParameters, options: BackupOptions, merged: Mapping[str, object]
+) -> SecondCopies | None:
+    """Checks the further places of a run, if it has any."""
+    if not (options.further or p.second_prune_backups):
         return None
     from kvorum.backup.twins import places
     from kvorum.backup.twins.debts import Twins
 
-    ctx.require(f"/storage/{second.storage}", "Datastore.AllocateSpace")
-    if p.prune_backups is not None:
-        ctx.require(f"/storage/{second.storage}", "Datastore.Allocate")
-    if not p.job_id:  # a job makes the first copy, whatever has become of its second place
-        places.check(
-            ctx.service(Storages).config(), ctx.store.membership.nodes, options.storage, second, compress
-        )
+    for place in options.further:
+        ctx.require(f"/storage/{place.storage}", "Datastore.AllocateSpace")
+    if options.second is not None and (p.prune_backups, p.second_prune_backups) != (None, None):
+        ctx.require(f"/storage/{options.second.storage}", "Datastore.Allocate")
+    if not p.job_id:  # a job makes the first copy, whatever has become of its further places
+        places.check(ctx.service(Storages).config(), ctx.store.membership.nodes, merged)
     return ctx.service(Twins)
 
 

@@ -21,11 +21,13 @@ from pyfuse3 import EntryAttributes, FileHandleT, FileInfo, FileNameT, FUSEError
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restic.manifest import EMPTY, FILE, PIECES_PER_FOLDER, Manifest, Piece
+from kvorum.backup.restic.sums import FILE as SUMS_FILE
+from kvorum.backup.restic.sums import Sums
 from kvorum.core.errors import KvorumError
 
 # An inode number encodes the kind of file, the disk, and the file's number. So no table of files is needed,
 # even for a large disk.
-_ROOT, _TEXT, _DISK, _FOLDER, _PIECE = range(5)
+_ROOT, _TEXT, _DISK, _FOLDER, _PIECE, _SUMS = range(6)
 
 
 def _inode(kind: int, disk: int, number: int) -> InodeT:
@@ -39,15 +41,18 @@ def _split_inode(inode: int) -> tuple[int, int, int]:
 class BackupFiles(pyfuse3.Operations):
     """The FUSE file system with the files of one backup.
 
-    ``fetch`` is the function that reads a piece from the guest's disk. ``failure`` is a future whose result
+    ``fetch`` is the function that reads a piece from the guest's disk. ``sums`` returns the file with the
+    checksums, which are known only when the pieces have been read. ``failure`` is a future whose result
     is the first fatal error of the backup.
     """
 
     supports_dot_lookup = False
 
-    def __init__(self, manifest: Manifest, fetch: Callable[[Piece], bytes]) -> None:
+    def __init__(
+        self, manifest: Manifest, fetch: Callable[[Piece], bytes], sums: Callable[[], bytes]
+    ) -> None:
         self._manifest = manifest
-        self._fetch = fetch
+        self._fetch, self._sums = fetch, sums
         self._devices = list(manifest.disks)
         configs = [(name, text.encode()) for name, text in manifest.configs.items()]
         self._texts = [(FILE, msgspec.json.encode(manifest)), *configs]
@@ -69,6 +74,9 @@ class BackupFiles(pyfuse3.Operations):
                 len(self._texts[number][1]),
                 self._manifest.generation,
             )
+        elif kind == _SUMS:
+            mode, size = stat.S_IFREG | 0o600, Sums(self._manifest.sizes).file_bytes
+            generation = self._manifest.generation
         elif kind == _PIECE:
             piece = self._manifest.piece(self._devices[disk], number)
             mode, size, generation = stat.S_IFREG | 0o600, piece.size, piece.generation
@@ -106,6 +114,8 @@ class BackupFiles(pyfuse3.Operations):
         if kind == _TEXT:
             return self._texts[number][1]
         try:
+            if kind == _SUMS:
+                return self._sums()
             return self._fetch(self._manifest.piece(self._devices[disk], number))
         except KvorumError as error:
             self.fail(error)
@@ -115,6 +125,7 @@ class BackupFiles(pyfuse3.Operations):
         kind, disk, number = _split_inode(inode)
         if kind == _ROOT:
             texts = {name: _inode(_TEXT, 0, index) for index, (name, _) in enumerate(self._texts)}
+            texts[SUMS_FILE] = _inode(_SUMS, 0, 0)
             return texts | {name: _inode(_DISK, index, 0) for index, name in enumerate(self._devices)}
         generations = self._manifest.disks[self._devices[disk]].generations
         if kind == _DISK:

@@ -8,7 +8,7 @@ new backup must read from the disk.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -57,7 +57,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
 
     def has_data(self, number: int) -> bool:
         """Returns false if a piece contains only zeros."""
-        return self.generations[number] != EMPTY
+        return number < len(self.generations) and self.generations[number] != EMPTY
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,7 +65,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     version: int = VERSION
     generation: int
-    """The backup's sequence number. It is 1 for a full backup, and rises by 1 with each incremental backup.
+    """The backup's sequence number. It is greater than that of the snapshot on which it builds.
 
     When this backup reads a piece from a disk, the piece's file gets this number as its modification time.
     """
@@ -77,6 +77,11 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     def size(self) -> int:
         """The size of all disks in bytes."""
         return sum(disk.size for disk in self.disks.values())
+
+    @property
+    def sizes(self) -> dict[str, int]:
+        """The size of each disk."""
+        return {device: disk.size for device, disk in self.disks.items()}
 
     @property
     def empty_bytes(self) -> int:
@@ -141,6 +146,32 @@ def next_manifest(
             generations = [new if is_due else old for is_due, new, old in pieces]
         new_disks[device] = Disk(size=state.size, generations=generations)
     return Manifest(generation=generation, created=created, configs=dict(configs), disks=new_disks)
+
+
+def next_part(
+    base: Manifest | None,
+    whole: Manifest,
+    is_same: Callable[[Piece], bool],
+    limit_bytes: float,
+) -> Manifest:
+    """Returns the manifest of the next snapshot of a copy, whose original has the pieces of ``whole``.
+
+    The snapshot takes over each piece that ``base`` has and that ``is_same``. It reads ``limit_bytes`` of the
+    others, and lacks the rest.
+    """
+    generation = base.generation + 1 if base is not None else 1
+    generations = {device: [EMPTY] * len(disk.generations) for device, disk in whole.disks.items()}
+    for piece in whole.pieces():
+        before = base.disks.get(piece.device) if base is not None else None
+        if before is not None and before.has_data(piece.number) and is_same(piece):
+            generations[piece.device][piece.number] = before.generations[piece.number]
+        elif limit_bytes > 0:
+            generations[piece.device][piece.number] = generation
+            limit_bytes -= piece.size
+    disks = {
+        device: Disk(size=disk.size, generations=generations[device]) for device, disk in whole.disks.items()
+    }
+    return msgspec.structs.replace(whole, generation=generation, disks=disks)
 
 
 def parse(text: bytes | str, name: str) -> Manifest:

@@ -6,6 +6,7 @@ This module uses blocking I/O. restic checks the hash of all data that it return
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import tempfile
 import time
@@ -14,11 +15,13 @@ from pathlib import Path
 
 from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import data_bytes
-from kvorum.backup.restic import manifest
+from kvorum.backup.restic import manifest, sums
 from kvorum.backup.restic.manifest import EMPTY, Manifest, Piece
+from kvorum.backup.restic.sums import Sums
 from kvorum.backup.worker.archives import SendReport
 from kvorum.backup.worker.jobs import Content, Notice
 from kvorum.backup.worker.pieced import PiecedBackup
+from kvorum.core.errors import KvorumError
 from kvorum.core.programs import BlockingProcess
 from kvorum.storage.kinds.restic.repository import (
     ENDING,
@@ -47,14 +50,24 @@ def manifest_of(snapshot: Snapshot) -> Manifest:
     return manifest.parse(text, str(snapshot))
 
 
+def sums_of(snapshot: Snapshot, backup: Manifest) -> Sums:
+    """Reads a backup's checksums like ``manifest_of``. None is known if that fails."""
+    try:
+        return Sums.parse(
+            backup.sizes, snapshot.repository.run("dump", "--no-lock", snapshot.id, f"/{sums.FILE}")
+        )
+    except KvorumError:
+        return Sums(backup.sizes)
+
+
 class MountedBackup(PiecedBackup):
-    """A backup that is mounted with ``restic mount``. Its methods raise ``DamagedArchive``."""
+    """A backup that is mounted with ``restic mount``. Its methods raise ``BackupError``."""
 
     def __init__(self, snapshot: Snapshot, folder: Path) -> None:
         self._snapshot = snapshot
         self._folder = folder
         self.manifest = manifest.parse(self._read_file(manifest.FILE), str(snapshot))
-        self.sizes = {name: disk.size for name, disk in self.manifest.disks.items()}
+        self.sizes = self.manifest.sizes
 
     def read(self, piece: Piece) -> bytes:
         """Returns the content of a piece."""
@@ -69,23 +82,43 @@ class MountedBackup(PiecedBackup):
     def read_piece(self, device: str, number: int) -> bytes:
         return self.read(self.manifest.piece(device, number))
 
+    def packed_sums(self) -> bytes:
+        with contextlib.suppress(BackupError):  # the pieces are whole without them
+            if (self._folder / sums.FILE).exists():
+                return Sums.parse(self.sizes, self._read_file(sums.FILE, Sums(self.sizes).file_bytes)).pack()
+        return b""
+
     def damage_error(self, path: str, cause: str) -> DamagedArchive:
         """Returns the error to raise if a file of the backup is unreadable or has the wrong content."""
-        return DamagedArchive(
-            f"can't read '{path}' of '{self._snapshot}': {cause}; examine the repository with "
-            "'restic check --read-data'"
+        error = DamagedArchive(
+            f"can't read '{path}' of '{self._snapshot}': {cause}; to repair the repository, run: "
+            f"pvesm repair {self._snapshot.storage}"
         )
+        error.piece = path
+        return error
 
     def _read_file(self, path: str, max_bytes: int = -1) -> bytes:
-        file = self._folder / path
+        """A failed read counts as damage only if it fails again while the repository answers."""
+        with contextlib.suppress(OSError):
+            return self._read_once(path, max_bytes)
         try:
-            # Follow no symbolic links, because somebody else may have written the snapshot.
-            if file.resolve() != file:
-                raise self.damage_error(path, "it is a link")
-            with file.open("rb") as content:
-                return content.read(max_bytes)
+            self._snapshot.repository.run("cat", "snapshot", "--no-lock", self._snapshot.id)
+        except KvorumError as error:
+            raise BackupError(f"can't read '{self._snapshot}': {error}") from None
+        try:
+            return self._read_once(path, max_bytes)
         except OSError as error:
+            if error.errno == errno.ENOTCONN:
+                raise BackupError(f"can't read '{self._snapshot}', because restic has ended") from None
             raise self.damage_error(path, str(error.strerror)) from None
+
+    def _read_once(self, path: str, max_bytes: int) -> bytes:
+        file = self._folder / path
+        # Follow no symbolic links, because somebody else may have written the snapshot.
+        if file.resolve() != file:
+            raise self.damage_error(path, "it is a link")
+        with file.open("rb") as content:
+            return content.read(max_bytes)
 
 
 @contextlib.contextmanager

@@ -9,31 +9,34 @@ the repository (``storage/kinds/restic/catalog.py``).
 
 from __future__ import annotations
 
-import array
 import asyncio
 import contextlib
 import itertools
+import math
 import time
-import zlib
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.pieces import PIECE_BYTES
-from kvorum.backup.restic import reading
+from kvorum.backup.restic import checks, reading
 from kvorum.backup.restic.filesystem import BackupFiles, mounted
-from kvorum.backup.restic.manifest import EMPTY, FILE, DiskState, Manifest, Piece, next_manifest
+from kvorum.backup.restic.manifest import EMPTY, FILE, DiskState, Manifest, Piece, next_manifest, next_part
+from kvorum.backup.restic.sums import Sums, sum_of
 from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_search
-from kvorum.backup.worker.jobs import Notice, Packed, Save
+from kvorum.backup.worker.jobs import Copying, Notice, Packed, Save
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.blocks.nbd import NbdClient
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
 from kvorum.core.programs import PIPE, Process
+from kvorum.storage.kinds.restic.catalog import part_tags
 from kvorum.storage.kinds.restic.repository import (
     ENDING,
     Repository,
@@ -42,7 +45,8 @@ from kvorum.storage.kinds.restic.repository import (
     is_failed_upload,
 )
 
-_UNREAD = -1
+_MOST_PARTS = 20
+"""Each part of a copy makes restic look at all pieces once more."""
 _MAX_SUMMARY_BYTES = 64 << 10
 _EXIT_WARNINGS = 3
 """restic's exit status for a backup that ended with warnings.
@@ -66,10 +70,18 @@ class _Summary(msgspec.Struct):
     """True if restic's exit status reports warnings."""
 
 
+class _Stored(NamedTuple):
+    """A snapshot in the repository on which the next one builds."""
+
+    id: str
+    manifest: Manifest
+    sums: Sums
+
+
 def save(job: Save, report: SendReport) -> Packed:
     """Back up the disks as a restic snapshot, and read it back to check it. Raises ``KvorumError``."""
     yield_to_guests(job.ionice)
-    base = _base_manifest(job, report)
+    base = _stored(job, job.base, report)
     with contextlib.ExitStack() as stack:
         clients, states = {}, {}
         for disk in job.disks:
@@ -79,18 +91,106 @@ def save(job: Save, report: SendReport) -> Packed:
             if disk.bitmap:
                 changed = stack.enter_context(disk.open(disk.bitmap)).extents()
             states[disk.device] = DiskState(client.size, disk.data(client), changed)
-        manifest = next_manifest(base, states, job.configs, int(time.time()))
-        zero = manifest.empty_bytes
-        reused = sum(piece.size for piece in manifest.pieces() if piece.generation != manifest.generation)
-        pace = Pace(manifest.size, job.rate_bytes_s, report)
-        pace.skip(zero=zero, reused=reused)
-        source = _Source(manifest, clients, pace)
-        summary = asyncio.run(_upload(job, source, job.base if base is not None else "", report))
-        for client in clients.values():
-            client.forget(0, client.size)
-    _read_back(job, summary, source, report)
-    added = summary.data_added_packed or summary.data_added
-    return Packed(total=manifest.size, zero=zero, file_bytes=added, reused=reused)
+        manifest = next_manifest(base.manifest if base else None, states, job.configs, job.now)
+        saving = _Saving(job, base, clients, Pace(manifest.size, job.rate_bytes_s, report), report)
+        return saving.back_up(manifest) if job.copy is None else saving.copy(manifest, job.copy)
+
+
+class _Saving:
+    """Writes the snapshots of one backup. ``base`` is the guest's newest backup in the repository."""
+
+    def __init__(
+        self,
+        job: Save,
+        base: _Stored | None,
+        clients: Mapping[str, NbdClient],
+        pace: Pace,
+        report: SendReport,
+    ) -> None:
+        self._job, self._base, self._clients, self._pace, self._report = job, base, clients, pace, report
+        self._checked = base.sums if base else Sums({})
+        self._added = 0
+
+    def back_up(self, manifest: Manifest) -> Packed:
+        """Write a backup of a guest's disks."""
+        sums = Sums(manifest.sizes)
+        for piece in _reused(manifest):
+            sums.put(piece.device, piece.number, self._checked.get(piece.device, piece.number))
+        reused = self._skip(manifest)
+        self._write(manifest, sums, self._base, self._job.tags, is_last=True)
+        return Packed(total=manifest.size, zero=manifest.empty_bytes, file_bytes=self._added, reused=reused)
+
+    def copy(self, whole: Manifest, copying: Copying) -> Packed:
+        """Copy another backup. Much new data goes in several parts, so that a later attempt can resume."""
+        sums, parent = Sums(whole.sizes, _packed_sums(copying)), self._base
+        # Without checksums, all data is read although little of it is new.
+        has_parts = parent is None or not sums.are_unknown
+        if (part := _stored(self._job, copying.part, self._report)) and part.manifest.sizes == whole.sizes:
+            self._read_back(part, checks.new_pieces(part.manifest, part.sums, self._checked))
+            for piece in part.manifest.pieces():
+                sums.put(piece.device, piece.number, part.sums.get(piece.device, piece.number))
+            parent = part
+        reused = self._skip(_following(parent, whole, sums, math.inf))
+        new_bytes = whole.size - whole.empty_bytes - reused
+        limit = max(copying.least_part_bytes, new_bytes / _MOST_PARTS) if has_parts else math.inf
+        while (manifest := _following(parent, whole, sums, limit)).empty_bytes != whole.empty_bytes:
+            tags = part_tags(copying.origin, manifest.generation, self._job.tags[0])
+            parent = self._write(manifest, sums, parent, tags, is_last=False)
+        self._write(manifest, sums, parent, self._job.tags, is_last=True)
+        return Packed(total=whole.size, zero=whole.empty_bytes, file_bytes=self._added, reused=reused)
+
+    def _skip(self, manifest: Manifest) -> int:
+        """Count the pieces that need no reading as done. Returns the size of the unchanged ones."""
+        reused = sum(piece.size for piece in _reused(manifest))
+        self._pace.skip(zero=manifest.empty_bytes, reused=reused)
+        return reused
+
+    def _write(
+        self, manifest: Manifest, sums: Sums, parent: _Stored | None, tags: list[str], *, is_last: bool
+    ) -> _Stored:
+        """Write one snapshot and check it. ``sums`` gets the checksums of the pieces that are read."""
+        job, source = replace(self._job, tags=tags), _Source(manifest, self._clients, self._pace, sums)
+        summary = asyncio.run(_upload(job, source, parent.id if parent else "", self._report))
+        self._added += summary.data_added_packed or summary.data_added
+        stored = _Stored(summary.snapshot_id, manifest, source.stored_sums())
+        pieces = checks.new_pieces(manifest, sums, self._checked)
+        if is_last:
+            for client in self._clients.values():
+                client.forget(0, client.size)
+            pieces += checks.due_pieces(manifest, self._base.manifest.created) if self._base else []
+        self._read_back(stored, manifest.pieces() if summary.warned or (is_last and job.damage) else pieces)
+        return stored
+
+    def _read_back(self, stored: _Stored, chosen: Iterable[Piece]) -> None:
+        job, pieces = self._job, checks.suspects_first(chosen, self._job.damage)
+        size = sum(piece.size for piece in pieces)
+        step = Step(f"reading {size >> 20} MiB back from the repository", size, self._report)
+        snapshot = Snapshot(repository=job.repository, id=stored.id, volume=job.volume)
+        with reading.opened(snapshot, self._report) as backup:
+            if backup.manifest != stored.manifest:
+                raise backup.damage_error(FILE, "it differs from what was written")
+            for piece, found in in_order(lambda piece: sum_of(backup.read(piece)), pieces):
+                step.advance(piece.size)
+                if stored.sums.get(piece.device, piece.number) not in (None, found):
+                    raise backup.damage_error(piece.path, "it differs from the disk")
+
+
+def _reused(manifest: Manifest) -> Iterator[Piece]:
+    return (piece for piece in manifest.pieces() if piece.generation != manifest.generation)
+
+
+def _following(parent: _Stored | None, whole: Manifest, sums: Sums, limit_bytes: float) -> Manifest:
+    def is_same(piece: Piece) -> bool:
+        return parent is not None and sums.agree(parent.sums, piece.device, piece.number)
+
+    return next_part(parent.manifest if parent else None, whole, is_same, limit_bytes)
+
+
+def _packed_sums(copying: Copying) -> bytes:
+    if copying.sums is None:
+        return b""
+    with copying.sums.open() as client:
+        return client.read(0, client.size)
 
 
 class _Source:
@@ -102,13 +202,13 @@ class _Source:
     avoid needless copies, this class tells QEMU which pieces the backup no longer needs.
     """
 
-    def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
+    def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace, sums: Sums) -> None:
         self.manifest = manifest
         self._clients = clients
         self._pace = pace
-        self._checksums: dict[str, array.array[int]] = {}
+        self._sums = sums
         for device, disk in manifest.disks.items():
-            self._checksums[device], start = array.array("q", [_UNREAD]) * len(disk.generations), 0
+            start = 0
             for is_empty, run in itertools.groupby(disk.generations, lambda generation: generation == EMPTY):
                 end = min(start + sum(PIECE_BYTES for _ in run), disk.size)
                 # Keep unchanged pieces readable. restic needs them if the repository has lost their data.
@@ -122,34 +222,47 @@ class _Source:
         Each piece can be fetched only once. QEMU preserves a piece's data as it was when the backup began,
         and this method tells QEMU to discard that data.
         """
-        client = self._clients[piece.device]
-        data = client.read(piece.offset, piece.size)
-        client.forget(piece.offset, piece.size)
-        self._checksums[piece.device][piece.number] = zlib.crc32(data)
+        data = self._read(piece)
+        self._clients[piece.device].forget(piece.offset, piece.size)
         self._pace.step(piece.size, 0)
         return data
 
-    def matches_checksum(self, piece: Piece, data: bytes) -> bool:
-        """Returns whether ``data`` matches the checksum that ``fetch`` recorded for the piece."""
-        return self._checksums[piece.device][piece.number] == zlib.crc32(data)
+    def _read(self, piece: Piece) -> bytes:
+        data = self._clients[piece.device].read(piece.offset, piece.size)
+        self._sums.put(piece.device, piece.number, sum_of(data))
+        return data
+
+    def sums_file(self) -> bytes:
+        """Returns the file with the checksums. restic may ask for it just before it reads the last pieces."""
+        for piece in self.manifest.pieces_to_verify():
+            if self._sums.get(piece.device, piece.number) is None:
+                self._read(piece)
+        return self.stored_sums().render()
+
+    def stored_sums(self) -> Sums:
+        """Returns the checksums of the snapshot's pieces. A part of a copy lacks some."""
+        stored = Sums(self.manifest.sizes)
+        for piece in self.manifest.pieces():
+            stored.put(piece.device, piece.number, self._sums.get(piece.device, piece.number))
+        return stored
 
 
-def _base_manifest(job: Save, report: SendReport) -> Manifest | None:
-    """Returns the manifest of the base backup, or ``None`` if the disks must be read in full.
-
-    The base backup is the guest's previous backup. The dirty bitmaps show what has changed since that backup.
-    """
-    if not job.base or not any(disk.bitmap for disk in job.disks):
+def _stored(job: Save, id: str, report: SendReport) -> _Stored | None:
+    """Returns the snapshot ``id``, or ``None`` if there is none to build on."""
+    if not id:
         return None
+    snapshot = Snapshot(repository=job.repository, id=id, volume=id[:8])
     try:
-        return reading.manifest_of(Snapshot(repository=job.repository, id=job.base, volume=job.base[:8]))
+        manifest = reading.manifest_of(snapshot)
     except KvorumError as error:
         report(Notice(text=f"reading the whole disks, because the last backup can't be used: {error}"))
         return None
+    return _Stored(id, manifest, reading.sums_of(snapshot, manifest))
 
 
 async def _upload(job: Save, source: _Source, parent: str, report: SendReport) -> _Summary:
-    files, mount_dir = BackupFiles(source.manifest, source.fetch), reading.mount_point(job.repository)
+    files = BackupFiles(source.manifest, source.fetch, source.sums_file)
+    mount_dir = reading.mount_point(job.repository)
     lock_wait = reading.LockWait(job.repository, report)
     async with mounted(files, mount_dir):
         while True:
@@ -185,7 +298,7 @@ async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: st
         summary = msgspec.json.decode(output.strip().rpartition(b"\n")[2], type=_Summary)
     except msgspec.MsgspecError as error:
         raise BackupError(f"restic did not report the snapshot of '{job.volume}': {error}") from None
-    return msgspec.structs.replace(summary, warned=restic.poll() == _EXIT_WARNINGS)
+    return replace(summary, warned=restic.poll() == _EXIT_WARNINGS)
 
 
 async def _outputs(restic: Process, repository: Repository, files: BackupFiles) -> tuple[bytes, str]:
@@ -197,18 +310,3 @@ async def _outputs(restic: Process, repository: Repository, files: BackupFiles) 
             files.fail(repository.error(errors[-1]))
     await restic.wait()
     return await output, "".join(errors)
-
-
-def _read_back(job: Save, summary: _Summary, source: _Source, report: SendReport) -> None:
-    snapshot = Snapshot(repository=job.repository, id=summary.snapshot_id, volume=job.volume)
-    manifest = source.manifest
-    pieces = manifest.pieces if summary.warned else manifest.pieces_to_verify
-    size = sum(piece.size for piece in pieces())
-    step = Step(f"reading {size >> 20} MiB back from the repository", size, report)
-    with reading.opened(snapshot, report) as backup:
-        if backup.manifest != manifest:
-            raise backup.damage_error(FILE, "it differs from what was written")
-        for piece, data in in_order(backup.read, pieces()):
-            step.advance(piece.size)
-            if piece.generation == manifest.generation and not source.matches_checksum(piece, data):
-                raise backup.damage_error(piece.path, "it differs from the disk")

@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import contextlib
 import tempfile
-from collections.abc import Collection
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.damage import note_damage, noting_damage
+from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.restore.plan import CONFIG
-from kvorum.backup.restore.remote import RemoteArchive, RemoteArchives
+from kvorum.backup.restore.remote import CACHED_PIECES, RemoteArchive, RemoteArchives
 from kvorum.backup.worker import client
-from kvorum.backup.worker.jobs import Archive, Serve
+from kvorum.backup.worker.jobs import Archive, Exported, Serve
 from kvorum.container import inside
 from kvorum.container.inside import backups
-from kvorum.container.volumes.views import Export, Views
+from kvorum.container.volumes.views import Export, View, Views
 from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.interface import Context, TaskLog
@@ -29,33 +30,43 @@ from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container
 
-CACHED_PIECES = 64
-"""A file system is read in no order, so the worker keeps more pieces than for a VM."""
-
 
 @dataclass(frozen=True, slots=True)
 class _Blocks(Backup):
     saved: backups.Saved
-    storage: BackupStorage[Archive]
+    storages: Storages
+    volume: VolumeId
     snapshot: Archive
-    devices: Collection[str]
+    devices: Mapping[str, int]
     views: Views
 
     async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
-        await self.storage.run_with_watchdog(self._copy(tree, log, selection))
+        async with noting_damage(self.storages, self.volume):
+            await self.storages.of(self.volume).run_with_watchdog(self._copy(tree, log, selection))
 
     async def _copy(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
-        config = ContainerConfig.parse(0, self.saved.config, backups.CONFIG)
-        keys = [key for key in config.mounts if f"drive-{key}" in self.devices]
-        if ROOT not in keys:
-            raise BackupError(f"'{self.snapshot}' has no root volume; use another backup")
-        async with contextlib.AsyncExitStack() as stack:
-            socket = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-restore-")), "nbd")
-            job = Serve(archive=self.snapshot, socket=str(socket), cached_pieces=CACHED_PIECES)
-            await stack.enter_async_context(client.served(job))
-            exports = {key: Export(socket, f"drive-{key}") for key in keys}
-            view = await stack.enter_async_context(self.views.mounted(config, exports))
-            await inside.copy_selected(view.tree, tree, log, selection, view.used_bytes)
+        with tempfile.TemporaryDirectory(prefix="kvorum-restore-") as folder:
+            exported = Exported(name=str(self.snapshot), socket=f"{folder}/nbd", devices=dict(self.devices))
+            job = Serve(
+                archive=self.snapshot, socket=exported.socket, cached_pieces=CACHED_PIECES,
+                skips_damage=selection.ignore_errors,
+            )  # fmt: skip
+            async with client.served(job) as failures, _mounted(self.views, self.saved, exported) as view:
+                await inside.copy_selected(view.tree, tree, log, selection, view.used_bytes)
+        for failure in failures:
+            log.warn(f"some files have zeros instead of a damaged piece: {failure.text}")
+        if failures and isinstance(damage := client.error_of(failures[0]), DamagedSource):
+            await note_damage(self.storages, self.volume, damage)
+
+
+def _mounted(
+    views: Views, saved: backups.Saved, backup: Exported
+) -> contextlib.AbstractAsyncContextManager[View]:
+    config = ContainerConfig.parse(0, saved.config, backups.CONFIG)
+    keys = [key for key in config.mounts if f"drive-{key}" in backup.devices]
+    if ROOT not in keys:
+        raise BackupError(f"'{backup}' has no root volume; use another backup")
+    return views.mounted(config, {key: Export(Path(backup.socket), f"drive-{key}") for key in keys})
 
 
 class StoredBlocks(BlockBackups):
@@ -75,7 +86,8 @@ class StoredBlocks(BlockBackups):
         content = await client.inspect_backup(snapshot)
         if backups.CONFIG not in content.configs or CONFIG in content.configs:
             raise refusal
-        return _Blocks(backups.Saved.of(content.configs), storage, snapshot, content.devices, self._views)
+        saved = backups.Saved.of(content.configs)
+        return _Blocks(saved, self._storages, volume, snapshot, content.devices, self._views)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,18 +104,37 @@ class _RemoteTar(Backup):
             )  # fmt: skip
 
 
-class RemoteTars(RemoteBackups):
-    """Opens containers' tar archives on other nodes."""
+@dataclass(frozen=True, slots=True)
+class _RemoteBlocks(Backup):
+    saved: backups.Saved
+    archive: RemoteArchive
+    views: Views
 
-    def __init__(self, archives: RemoteArchives) -> None:
-        self._archives = archives
+    async def unpack(self, tree: inside.Tree, log: TaskLog, selection: inside.Selection) -> None:
+        async with (
+            self.archive.served_disks() as exported,
+            _mounted(self.views, self.saved, exported) as view,
+        ):
+            await inside.copy_selected(view.tree, tree, log, selection, view.used_bytes)
+
+
+class RemoteContainers(RemoteBackups):
+    """Opens containers' backups on other nodes."""
+
+    def __init__(self, archives: RemoteArchives, views: Views) -> None:
+        self._archives, self._views = archives, views
 
     async def open(self, ctx: Context, options: RestoreOptions) -> tuple[Backup, str] | None:
         if (archive := await self._archives.find(ctx, options)) is None:
             return None
         configs = archive.examined.content.configs
-        if not backups.is_tar(options.archive) or backups.CONFIG not in configs:
+        has_blocks = (
+            archive.examined.has_pieces and is_of_container(options.archive) and CONFIG not in configs
+        )
+        if not (has_blocks or backups.is_tar(options.archive)) or backups.CONFIG not in configs:
             raise BackupError(
                 f"'{options.archive}' is not the backup of a container; use 'qmrestore' for a VM"
             )
-        return _RemoteTar(backups.Saved.of(configs), archive), archive.examined.identity
+        saved = backups.Saved.of(configs)
+        backup = _RemoteBlocks(saved, archive, self._views) if has_blocks else _RemoteTar(saved, archive)
+        return backup, archive.examined.identity

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.backup.errors import DamagedSource
-from kvorum.backup.restore.remote import RemoteArchive, RemoteArchives
+from kvorum.backup.damage import noting_damage
+from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
 from kvorum.container.inside.backups import is_tar
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
@@ -55,7 +53,9 @@ class RestoreWork(Restoring):
         if is_tar(options.archive) or is_of_container(options.archive):
             message = f"'{options.archive}' is the backup of a container; restore it with 'pct restore'"
             raise ParameterError({"archive": message})
-        async with _noting_damage(ctx, options.archive, archive):
+        is_own = remote is None and not options.archive.startswith("/")
+        storages, volume = ctx.service(Storages), VolumeId.parse(options.archive) if is_own else None
+        async with noting_damage(storages, volume):
             prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
         identity = remote.examined.identity if remote else await identity_of_backup(ctx, options)
         if config is None:
@@ -71,29 +71,13 @@ class RestoreWork(Restoring):
 
         async def run(log: TaskLog) -> None:
             await note_same_macs(ctx, vmid, cards, log)
-            async with _noting_damage(ctx, options.archive, archive):
+            async with noting_damage(storages, volume):
                 keeping = undo.keeping(ctx, vmid, log, wanted=options.keeps_present)
                 await self._restores.restore(
                     prepared, rate_kib_s=rate, keeping=keeping, who=ctx.identity.name, log=log
                 )
 
         return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
-
-
-@contextlib.asynccontextmanager
-async def _noting_damage(ctx: Context, name: str, archive: Archive | RemoteArchive) -> AsyncIterator[None]:
-    """Mark a storage's file that proves damaged, so that the verdict says so and its twin is preferred.
-
-    A repository or another node that stops answering looks like damage, so their backups get no mark.
-    """
-    try:
-        yield
-    except DamagedSource as error:
-        if isinstance(archive, str) and not name.startswith("/"):
-            with contextlib.suppress(KvorumError):  # the damage is the error to report
-                volumes = ctx.service(Storages).volumes
-                await volumes.save_verification(VolumeId.parse(name), str(error), failed=True)
-        raise
 
 
 async def find_archive(ctx: Context, archive: str, parameter: str = "archive") -> Archive:

@@ -17,9 +17,13 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from msgspec import structs
+
 from kvorum.access import put_in_pool, read_users
 from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
-from kvorum.backup.errors import BackupError
+from kvorum.backup.damage import note_damage
+from kvorum.backup.errors import BackupError, DamagedSource
+from kvorum.backup.pieces import PIECE_BYTES
 from kvorum.backup.restore.live import LiveRestore
 from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
 from kvorum.backup.restore.remote import RemoteArchive
@@ -48,6 +52,7 @@ from kvorum.operations.volumes.creation import MAC_PREFIX
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import Source, StorageError, StorageKind, Storages
 from kvorum.storage.images.protocol import has_file
+from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
@@ -372,25 +377,42 @@ class Restores:
                 for archived in prepared.plan.disks
                 if archived.key in images
             ]
-            result = await self._read(archive, disks, rate_kib_s * 1024, on_report)
+            job = Extract(
+                archive="",
+                disks=disks,
+                rate_bytes_s=rate_kib_s * 1024,
+                skips_damage=prepared.options.skips_damage,
+            )
+            result = await self._read(archive, job, on_report)
         zero_percent = 100 * result.zero / (result.total or 1)
         log.line(detail(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)"))
         for device, size in result.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
+        for device, numbers in result.skipped.items():
+            places = ", ".join(f"{number * PIECE_BYTES >> 20}" for number in sorted(numbers))
+            log.warn(
+                f"{len(numbers)} pieces of {PIECE_BYTES >> 20} MiB of '{device}' are damaged, and are now "
+                f"zeros; check this disk. They begin at these MiB: {places}"
+            )
+        if result.skipped and isinstance(archive, Snapshot):
+            damage = DamagedSource(
+                f"a restore could not read {sum(map(len, result.skipped.values()))} pieces"
+            )
+            await note_damage(self._storages, VolumeId.parse(archive.volume), damage)
 
     async def _read(
-        self,
-        archive: Archive | RemoteArchive,
-        disks: list[ArchivedDisk | RawDisk],
-        rate_bytes_s: int,
-        on_report: client.OnReport,
+        self, archive: Archive | RemoteArchive, job: Extract, on_report: client.OnReport
     ) -> Extracted:
+        if isinstance(archive, RemoteArchive) and archive.examined.has_pieces:
+            async with archive.served_disks() as exported:
+                return await client.extract(structs.replace(job, archive=exported), on_report)
         if isinstance(archive, RemoteArchive):
             async with archive.served() as file:
-                job = Extract(archive=str(archive), disks=disks, rate_bytes_s=rate_bytes_s, source=file)
-                return await client.extract(job, on_report)
+                return await client.extract(
+                    structs.replace(job, archive=str(archive), source=file), on_report
+                )
         source = self._source_storage(archive)
-        reading = client.extract(Extract(archive=archive, disks=disks, rate_bytes_s=rate_bytes_s), on_report)
+        reading = client.extract(structs.replace(job, archive=archive), on_report)
         return await (source.run_with_watchdog(reading) if source is not None else reading)
 
 

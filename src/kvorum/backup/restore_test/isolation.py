@@ -7,6 +7,7 @@ replicated disks.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import replace
@@ -80,13 +81,16 @@ def memory_shortage(config: GuestConfig, free: int) -> str:
     )
 
 
-def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | None:
+def next_backup(
+    volumes: Iterable[Volume], vmids: Collection[int], passed_since: float = math.inf
+) -> Volume | None:
     """Returns the backup to test next, or ``None`` if no guest in ``vmids`` has a backup.
 
     This picks the guest in ``vmids`` that has gone longest without a test, and returns its newest backup.
+    It leaves out a guest whose last test has passed after the Unix time ``passed_since``.
     """
     newest: dict[int, Volume] = {}
-    tested: dict[int, int] = {}
+    tested: dict[int, tuple[int, bool]] = {}
     for volume in volumes:
         parsed = prune.parse_backup_name(volume.volid)
         if parsed is None or parsed[1] not in vmids or volume.earlier:
@@ -95,8 +99,10 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
         if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):
             newest[vmid] = volume
         if volume.verification is not None:
-            tested[vmid] = max(tested.get(vmid, 0), volume.verification.time)
-    return newest[min(newest, key=lambda vmid: (tested.get(vmid, 0), vmid))] if newest else None
+            tested[vmid] = max(tested.get(vmid, (0, False)), (volume.verification.time, volume.has_failed))
+    last = {vmid: tested.get(vmid, (0, False)) for vmid in newest}
+    due = [(at, vmid) for vmid, (at, has_failed) in last.items() if has_failed or at <= passed_since]
+    return newest[min(due)[1]] if due else None
 
 
 def _age_key(volume: Volume) -> tuple[int, str]:

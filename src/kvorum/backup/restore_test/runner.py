@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot, containers
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, isolated, memory_shortage
@@ -91,13 +91,14 @@ class RestoreTests:
             log.line("another restore test is running on this node; waiting until it has ended")
         async with self._lock:
             self._check_memory(config)
-            failed = False
+            failed, damaged = False, None
             try:
                 text = await self._boot(config, restore, log)
             except (BackupError, GuestError) as error:
                 failed, text = True, str(error)
+                damaged = error.piece if isinstance(error, DamagedSource) else None
             try:
-                await self._storages.volumes.save_verification(volume, text, failed=failed)
+                await self._storages.volumes.save_verification(volume, text, failed=failed, damaged=damaged)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:

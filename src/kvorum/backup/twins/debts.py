@@ -1,4 +1,4 @@
-"""Remembers which backups of this node lack their second copy, and makes these copies.
+"""Remembers which backups of this node lack a copy in a further place, and makes these copies.
 
 A debt is a file on the node that has made the backup. So it outlasts a power cut, and does not depend on
 where the guest is. It waits without a timer for a place that is off. Only a failed attempt sets one.
@@ -9,17 +9,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import secrets
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
+from kvorum.backup.cluster_settings import ClusterSettings
+from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.places.model import Place
+from kvorum.backup.places.pruner import Pruner, ready_nodes
 from kvorum.backup.twins.copier import TASK, Copier
-from kvorum.backup.twins.places import Place, has_files, ready_nodes, second_place
+from kvorum.backup.twins.places import has_files, second_place
 from kvorum.backup.twins.writer import Impossible
 from kvorum.backup.vzdump.options import BackupOptions, Second
 from kvorum.core import clock, durable, intents, task_lines
@@ -35,7 +41,6 @@ from kvorum.core.sections import Section
 from kvorum.interface import TaskLog, Work
 from kvorum.notifications import outages
 from kvorum.storage import Storages, Volume, identities, prune, statistics
-from kvorum.storage.roles.backups import reclaim
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner, scheduler
 
@@ -45,7 +50,7 @@ RETRY_S = (10.0, 60.0, 600.0, 3600.0)
 
 
 class Debt(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup that lacks its second copy. **A stored format**, with ``BackupOptions``: only add fields."""
+    """A backup that lacks one copy. **A stored format**, with ``BackupOptions``: only add fields."""
 
     vmid: int
     identity: str
@@ -53,6 +58,30 @@ class Debt(msgspec.Struct, frozen=True, kw_only=True):
     options: BackupOptions
     retention: str
     """The settings from which ``options.rules`` came. If they have changed, a late copy prunes nothing."""
+    is_offsite: bool = False
+
+    @property
+    def place(self) -> Second | None:
+        """The place that lacks the copy."""
+        return self.options.offsite if self.is_offsite else self.options.second
+
+    @property
+    def key(self) -> tuple[str, bool]:
+        """A value that is unique among a node's debts."""
+        return self.volume, self.is_offsite
+
+    @property
+    def is_of_settings(self) -> bool:
+        """Whether the place lacks an archive of the cluster's settings."""
+        return not self.vmid
+
+
+class Reach(NamedTuple):
+    """The services that reach the further places."""
+
+    copier: Copier
+    pruner: Pruner
+    settings: Callable[[], ClusterSettings]
 
 
 @dataclass(eq=False)
@@ -100,20 +129,24 @@ class _Watched:
 
 
 def age_order(volume: str) -> tuple[float, str]:
-    """Returns the key that sorts the backups of all guests from the oldest to the newest."""
+    """Returns the key that sorts the backups of all guests from old to new, and then the settings."""
     parsed = prune.parse_backup_name(volume)
-    return parsed[2].timestamp() if parsed else 0.0, volume
+    return parsed[2].timestamp() if parsed else math.inf, volume
+
+
+def _copy_of(debt: Debt) -> str:
+    return "the copy off site" if debt.is_offsite else "the second copy"
 
 
 class Twins:
-    """The second copies that this node owes."""
+    """The copies that this node owes."""
 
     def __init__(
-        self, store: Store, storages: Storages, tasks: TaskRunner, copier: Copier, folder: Path
+        self, store: Store, storages: Storages, tasks: TaskRunner, reach: Reach, folder: Path
     ) -> None:
         self._store, self._storages, self._tasks = store, storages, tasks
-        self._copier, self._folder = copier, folder
-        self._open: dict[str, _Open] = {}
+        self._reach, self._folder = reach, folder
+        self._open: dict[tuple[str, bool], _Open] = {}
         self._seen: dict[Second, object] = {}
         """The circumstances of each second place at the last look."""
         self._checked: dict[str, float] = {}
@@ -126,7 +159,7 @@ class Twins:
             if isinstance(debt, str):
                 logging.getLogger(__name__).error("%s", debt)
             else:
-                self._open.setdefault(debt.volume, _Open(intent, debt))
+                self._open.setdefault(debt.key, _Open(intent, debt))
         store = self._store
         events = [
             self.changed.watch, self._storages.volumes.backups_changed.watch, store.watch_membership,
@@ -139,39 +172,48 @@ class Twins:
     # During a job
 
     async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None:
-        """Note the debt for a backup that is about to be written. It waits until ``release``."""
-        jobs, path = backup_jobs(self._store), self._folder / f"{secrets.token_hex(8)}{intents.SUFFIX}"
-        if options.job_id not in jobs or not Second.of(jobs[options.job_id].options, options.storage):
-            options = replace(options, job_id="")
-        debt = Debt(
-            vmid=vmid, identity=identities.token_of(self._store, vmid), volume=volume, options=options,
-            retention=self._retention(options, jobs),
-        )  # fmt: skip
-        owed = self._open[volume] = _Open(Intent(path, Debt), debt, is_with_job=True)
-        try:
-            await durable.in_thread(owed.intent.write, debt)
-        except OSError as error:
-            log.warn(f"can't write '{path}', so a restart would cancel the second copy: {error.strerror}")
+        """Note the debts for a backup that is about to be written. They wait until ``release``.
 
-    async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None:
-        """Apply a job's retention to a guest's backups in both places. Raises ``KvorumError``."""
-        await self._copier.prune(vmid, identities.token_of(self._store, vmid), options, log)
+        The ``vmid`` 0 stands for the cluster's settings, whose debt replaces an earlier one for ``volume``.
+        """
+        jobs = backup_jobs(self._store)
+        settings = jobs[options.job_id].options if options.job_id in jobs else {}
+        if not (Second.of(settings, options.storage) or Second.offsite_of(settings)):
+            options = replace(options, job_id="")
+        identity = identities.token_of(self._store, vmid) if vmid else ""
+        for is_offsite in (False, True):
+            debt = Debt(
+                vmid=vmid, identity=identity, volume=volume, options=options,
+                retention=self._retention(options, jobs), is_offsite=is_offsite,
+            )  # fmt: skip
+            if debt.place is None:
+                continue
+            if (earlier := self._open.get(debt.key)) is not None:
+                await self._drop(earlier)
+            path = self._folder / f"{secrets.token_hex(8)}{intents.SUFFIX}"
+            owed = self._open[debt.key] = _Open(Intent(path, Debt), debt, is_with_job=True)
+            try:
+                await durable.in_thread(owed.intent.write, debt)
+            except OSError as error:
+                log.warn(
+                    f"can't write '{path}', so a restart would cancel {_copy_of(debt)}: {error.strerror}"
+                )
 
     async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]:
         """Copy the new backups of a run, and what their guests owe from earlier runs. Failures only warn.
 
         Returns the error for each guest whose new backup is damaged.
         """
-        new = [self._open[volume] for volume in volumes if volume in self._open]
-        guests = {(each.debt.vmid, each.debt.options.second) for each in new}
-        earlier = [each for each in self._idle() if (each.debt.vmid, each.debt.options.second) in guests]
+        new = [each for each in self._open.values() if each.debt.volume in volumes]
+        guests = {(each.debt.vmid, each.debt.place) for each in new}
+        earlier = [each for each in self._idle() if (each.debt.vmid, each.debt.place) in guests]
         await self._pay([*earlier, *new], log)
         return {each.debt.vmid: each.damage for each in new if each.damage}
 
     def release(self, volumes: Collection[str]) -> None:
         """Leave the remaining debts of a run that has ended to the background."""
-        for volume in self._open.keys() & volumes:
-            self._open[volume].is_with_job = False
+        for each in self._open.values():
+            each.is_with_job &= each.debt.volume not in volumes
         self._checked = {}
         self.changed.notify()
 
@@ -182,7 +224,7 @@ class Twins:
         debts, stall = self._open.values(), "the copying stands still; check both storages, or stop its task"
         failed = [each for each in debts if each.error]
         failed += [replace(each, error=stall, awaits="") for each in debts if each.is_stalled]
-        node, places = self._store.node, {each.debt.options.second: each for each in failed}
+        node, places = self._store.node, {each.debt.place: each for each in failed}
         returned = {each.awaits for each in debts if each.awaits and each.is_busy and not each.is_stalled}
         return [
             Problem(
@@ -206,11 +248,11 @@ class Twins:
             return None
         await self._follow_jobs()
         await self._drop_removed()
-        seconds = {each.debt.options.second for each in self._open.values()}
+        seconds = {each.debt.place for each in self._open.values()}
         before, self._seen = self._seen, {each: self._circumstances(each) for each in seconds if each}
         possible = []
         for each in self._idle():
-            if (second := each.debt.options.second) is None or not self._seen[second]:
+            if (second := each.debt.place) is None or not self._seen[second]:
                 each.error = ""
                 continue
             if before.get(second, self._seen[second]) != self._seen[second]:
@@ -235,19 +277,24 @@ class Twins:
         return (place, entry.options) if answers and place.node in ready_nodes(self._store) else None
 
     async def _follow_jobs(self) -> None:
-        """A job's debts go to its present second place, and end if it has none."""
+        """A job's debts go to its present places, and end if it has none."""
         jobs = backup_jobs(self._store)
         for each in (each for each in self._idle() if each.debt.options.job_id):
             options, job = each.debt.options, jobs.get(each.debt.options.job_id)
-            if job is None or (second := Second.of(job.options, options.storage)) is None:
+            before, settings = each.debt.place, job.options if job is not None else {}
+            second, offsite = Second.of(settings, options.storage), Second.offsite_of(settings)
+            each.debt = msgspec.structs.replace(
+                each.debt, options=replace(options, second=second, offsite=offsite)
+            )
+            if each.debt.place is None:
                 await self._drop(each)
-            elif second != options.second:
-                each.debt = msgspec.structs.replace(each.debt, options=replace(options, second=second))
+            elif each.debt.place != before:
                 each.due, each.error, each.failures = 0.0, "", 0
 
     async def _drop_removed(self) -> None:
         """End the debts of backups that were deleted, pruned or never completed."""
-        idle, known = self._idle(), {entry.id for entry in self._storages.config().entries}
+        idle = [each for each in self._idle() if not each.debt.is_of_settings]
+        known = {entry.id for entry in self._storages.config().entries}
         for storage in {each.debt.options.storage for each in idle}:
             changed = self._storages.volumes.backup_changes.get(storage, 0.0)
             if storage in known and self._checked.get(storage) == changed:
@@ -265,14 +312,14 @@ class Twins:
         """Try each debt. A place that is off or fails gets one sentence, however many backups wait."""
         groups: dict[Second, list[_Open]] = {}
         for each in sorted(debts, key=lambda each: age_order(each.debt.volume)):
-            if each.debt.options.second is not None:
-                groups.setdefault(each.debt.options.second, []).append(each)
-        for second, group in groups.items():
+            if each.debt.place is not None:
+                groups.setdefault(each.debt.place, []).append(each)
+        for second, group in sorted(groups.items(), key=lambda item: item[1][0].debt.is_offsite):
             try:
                 await self._pay_to(second_place(self._store, self._storages, second), group, log)
             except KvorumError as error:
                 self._fail([each for each in group if not each.error], error)
-                text = f"the second copy is missing, and will be tried again: {error}"
+                text = f"{_copy_of(group[0].debt)} is missing, and will be tried again: {error}"
                 log.warn(CodedWarning(text, error.cause) if error.cause else text)
             except asyncio.CancelledError:
                 for each in group:
@@ -292,8 +339,12 @@ class Twins:
             if place.node not in ready_nodes(self._store):
                 break
             try:
-                if each.debt.vmid not in errors and not each.is_busy and each.debt.volume in self._open:
-                    await self._copy(each, place, log)
+                if (
+                    each.debt.vmid not in errors
+                    and not each.is_busy
+                    and self._open.get(each.debt.key) is each
+                ):
+                    await (self._save_settings if each.debt.is_of_settings else self._copy)(each, place, log)
             except (KvorumError, OSError) as error:
                 errors[each.debt.vmid] = error if isinstance(error, KvorumError) else BackupError(str(error))
             if each.debt.vmid in errors:
@@ -304,29 +355,30 @@ class Twins:
             for each in debts:
                 each.due, each.error = 0.0, ""
             return
-        if place.node == self._store.node:
-            with contextlib.suppress(KvorumError):  # the next run frees the space
-                await reclaim(self._storages.open(entry), log.line)
+        with contextlib.suppress(KvorumError):  # the next run frees the space
+            await self._reach.pruner.reclaim(place, log)
         if errors:
             raise next(iter(errors.values()))
 
     async def _copy(self, owed: _Open, place: Place, log: TaskLog) -> None:
         debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
         owed.moved_at, log = clock.now(), _Watched(log, owed)
+        type = GuestType.CONTAINER if prune.is_of_container(debt.volume) else GuestType.VM
         try:
-            if listed := (await self._backups(volume.storage, debt.vmid)).get(debt.volume):
-                type = GuestType.CONTAINER if prune.is_of_container(debt.volume) else GuestType.VM
+            listed = (await self._backups(volume.storage, debt.vmid)).get(debt.volume)
+            if listed and listed.verification and listed.verification.damaged is not None:
+                raise DamagedSource(listed.verification.text, listed.verification.damaged)
+            if listed:
                 shown = f"copying the backup of {type.label(debt.vmid)} to {place}"
                 log.line(task_lines.step(f"copying '{volume}' to {place}", shown))
                 with self._storages.volumes.backup_readers.reading(debt.volume, is_busy=False):
                     original = await self._storages.of(volume).details(listed)
-                    await self._copier.copy(original, debt.options, place, log)
-                log.line(task_lines.result(f"the second copy is on {place}, and has been checked"))
+                    await self._reach.copier.copy(original, debt.options, place, log)
+                log.line(task_lines.result(f"{_copy_of(debt)} is on {place}, and has been checked"))
         except DamagedSource as error:
             owed.damage = str(error)
             log.warn(f"no second copy: {error}; back the guest up again")
-            if not self._storages.volumes.frozen(volume):
-                await self._storages.volumes.save_verification(volume, str(error), failed=True)
+            await note_damage(self._storages, volume, error)
             listed = None
         except Impossible as error:
             log.warn(f"'{volume}' gets no second copy: {error}")
@@ -336,7 +388,17 @@ class Twins:
         await self._drop(owed)
         if listed and debt.retention == self._retention(debt.options, backup_jobs(self._store)):
             with contextlib.suppress(KvorumError):  # the next run prunes
-                await self._copier.prune(debt.vmid, debt.identity, debt.options, log)
+                await self._reach.pruner.prune_guest((type.api, debt.vmid, debt.identity), debt.options, log)
+
+    async def _save_settings(self, owed: _Open, place: Place, log: TaskLog) -> None:
+        options, owed.is_busy, owed.moved_at = owed.debt.options, True, clock.now()
+        is_current = owed.debt.retention == self._retention(options, backup_jobs(self._store))
+        rules = self._reach.pruner.rules_in(place.storage, options) if is_current else {}
+        try:
+            await self._reach.settings().back_up(place, rules, log)
+        finally:
+            owed.is_busy = False
+        await self._drop(owed)
 
     async def _backups(self, storage: str, vmid: int | None) -> dict[str, Volume]:
         await self._storages.get(storage).activate()  # an unmounted storage would seem to be empty
@@ -346,7 +408,8 @@ class Twins:
         """A run by hand has no job of its own, so a change of any job's rules counts."""
         sections = [each.options for each in jobs.values() if options.job_id in ("", each.id)]
         sections += [each.options for each in self._storages.config().entries if each.id == options.storage]
-        return ";".join(each.get(key, "") for each in sections for key in ("prune-backups", "remove"))
+        keys = ("prune-backups", "second-prune-backups", "remove", "restore-test")
+        return ";".join(each.get(key, "") for each in sections for key in keys)
 
     def _idle(self) -> list[_Open]:
         return [each for each in self._open.values() if not (each.is_busy or each.is_with_job)]
@@ -359,6 +422,7 @@ class Twins:
         self.changed.notify()
 
     async def _drop(self, owed: _Open) -> None:
-        self._open.pop(owed.debt.volume, None)
+        if self._open.get(owed.debt.key) is owed:
+            del self._open[owed.debt.key]
         self.changed.notify()
         await durable.in_thread(owed.intent.remove)

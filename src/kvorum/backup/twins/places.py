@@ -1,28 +1,17 @@
-"""Decides where the second copy of a backup goes. Asks no storage and no node."""
+"""Decides where the copies of a backup go. Asks no storage and no node."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Mapping
 
 from kvorum.backup.errors import BackupError
+from kvorum.backup.places.model import Place
+from kvorum.backup.places.pruner import ready_nodes
 from kvorum.backup.vzdump.options import AUTO, Second
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import SECOND_COPIES
 from kvorum.storage import StorageConfig, StorageEntry, Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
-
-
-class Place(NamedTuple):
-    """A storage, and the node through which it is reached."""
-
-    storage: str
-    node: str
-
-    def __str__(self) -> str:
-        return f"storage '{self.storage}' on {self.node}"
 
 
 def other_node(own: str, wanted: str, holders: Iterable[str], ready: Collection[str]) -> str:
@@ -32,12 +21,6 @@ def other_node(own: str, wanted: str, holders: Iterable[str], ready: Collection[
     """
     others = set(holders) - {own}
     return min(others, key=lambda node: (node != wanted, node not in ready, node < own, node), default="")
-
-
-def ready_nodes(store: Store) -> set[str]:
-    """Returns the nodes that can take a copy now."""
-    versions = node_versions(store)
-    return {store.node, *(node for node in store.membership.online if versions.has(node, SECOND_COPIES))}
 
 
 def second_place(store: Store, storages: Storages, second: Second) -> Place:
@@ -55,8 +38,25 @@ def has_files(entry: StorageEntry) -> bool:
     return not issubclass(entry.kind, BackupStorage)
 
 
-def check(config: StorageConfig, nodes: Collection[str], storage: str, second: Second, compress: str) -> None:
-    """Raise ``KvorumError`` if the backups on ``storage`` could never be copied to a second place."""
+def check(config: StorageConfig, nodes: Collection[str], options: Mapping[str, object]) -> None:
+    """Raise ``KvorumError`` if a job's backups could never be copied to one of its further places."""
+    storage, compress = str(options["storage"]), str(options["compress"])
+    second, offsite = Second.of(options, storage), Second.offsite_of(options)
+    if options.get("second-prune-backups") and (second is None or second.storage == storage):
+        message = "it needs a 'second-storage', because the nodes of one storage keep the same backups"
+        raise ParameterError({"second-prune-backups": message})
+    if second is not None and (reason := _against(config, nodes, storage, second, compress)):
+        raise ParameterError({"second-node" if second.node else "second-storage": reason})
+    if offsite is not None:
+        is_taken = second is not None and second.storage == offsite.storage
+        taken = f"'{offsite.storage}' is the second place already; choose another storage" * is_taken
+        if reason := taken or _against(config, nodes, storage, offsite, compress):
+            raise ParameterError({"offsite-storage": reason})
+
+
+def _against(
+    config: StorageConfig, nodes: Collection[str], storage: str, second: Second, compress: str
+) -> str:
     source, target = config.get(storage), config.get(second.storage)
     if "backup" not in target.content:
         reason = f"storage '{target.id}' does not allow backups; choose another one"
@@ -67,16 +67,18 @@ def check(config: StorageConfig, nodes: Collection[str], storage: str, second: S
     elif has_files(source) and not has_files(target) and compress in ("gzip", "lzo"):
         reason = f"storage '{target.id}' can't take a copy of a {compress} file; compress with zstd"
     else:
-        return
-    if reason:
-        raise ParameterError({"second-node" if second.node else "second-storage": reason})
+        reason = ""
+    return reason
 
 
 def _against_node(source: StorageEntry, target: StorageEntry, node: str, nodes: Collection[str]) -> str:
     if target.shared:
         return f"storage '{target.id}' is the same on all nodes; choose another storage as the second place"
-    if other := next((each.id for each in (source, target) if not has_files(each)), ""):
-        return f"only files go to another node, and storage '{other}' has none; choose a second storage"
+    if source.type != "restic" and not (has_files(source) and has_files(target)):
+        return (
+            f"storage '{source.id}' can't be copied to '{target.id}' on another node; let the job write to "
+            "restic, or leave out the second node"
+        )
     if len(nodes) < 2:
         return "there is no other node; choose another storage as the second place"
     if node != AUTO and not (node in nodes and target.available_on(node)):

@@ -1,9 +1,7 @@
 """Writes a backup's second copy to a storage of this node. It never replaces a backup.
 
 A file is copied byte for byte. From or to any other storage, the first backup is served as disks, and these
-are backed up like a guest's.
-
-Each copy is marked with its first storage. So a job's retention can tell its copies from other backups.
+are backed up like a guest's. Between repositories, only the pieces with other checksums are read.
 """
 
 from __future__ import annotations
@@ -12,24 +10,28 @@ import asyncio
 import contextlib
 import secrets
 import tempfile
-import zlib
-from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import asdict, replace
 
 from kvorum.backup.errors import BackupError, DamagedSource
-from kvorum.backup.restore.containers import CACHED_PIECES
+from kvorum.backup.places import origins
+from kvorum.backup.restore.remote import CACHED_PIECES
 from kvorum.backup.twins.places import against_containers
-from kvorum.backup.vzdump.guest import guarded, lower_priority, tar_job
+from kvorum.backup.vzdump import room
+from kvorum.backup.vzdump.guest import lower_priority, tar_job
 from kvorum.backup.vzdump.hold import remove_partial
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import File, Target, backup_storage, target_of_copy
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import (
+    SUMS_EXPORT,
     Archive,
+    Content,
     CopyFile,
+    Copying,
     Disk,
     Extract,
     Notice,
@@ -59,12 +61,24 @@ from kvorum.storage import StorageKind, Volume, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.directory import attributes
 from kvorum.storage.kinds.pbs.storage import PbsStorage
+from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.space import Need
+
+PART_BYTES = 1 << 30
+"""A copy into a repository can resume after at least this much new data."""
 
 
 class Impossible(BackupError):
     """A backup can't be copied to this place, and another attempt would not help."""
+
+
+class BadCopy(BackupError):
+    """A copy has failed its check."""
+
+    def __init__(self, damage: DamagedSource) -> None:
+        super().__init__(str(damage))
+        self.damage = damage
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,6 +89,8 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
     """Their ``storage`` gets the copy."""
     endpoint: Endpoint | None = None
     """The export of the original's file, if that is on another node."""
+    content: Content | None = None
+    """Set if the export has the disks of a backup in a repository instead."""
 
     @property
     def volume(self) -> VolumeId:
@@ -90,6 +106,14 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
         return type, parsed[1], int(parsed[2].timestamp())
 
 
+class _Disks(NamedTuple):
+    """The disks of an original, as the exports of an NBD socket."""
+
+    socket: Path
+    content: Content
+    has_sums: bool
+
+
 class Partial(msgspec.Struct, frozen=True, kw_only=True):
     """A file that is being written."""
 
@@ -98,7 +122,7 @@ class Partial(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Writer:
-    """Writes and lists the second copies on this node's storages."""
+    """Writes the copies on this node's storages."""
 
     def __init__(self, manager: GuestManager, views: Views, records: Path, sockets: Path) -> None:
         self._manager, self._storages, self._views, self._sockets = manager, manager.storages, views, sockets
@@ -107,11 +131,6 @@ class Writer:
         self.finisher = self._intents.finisher(
             "copies of backups", self._remove, lambda each: Pending(f"'{each.file}' is an incomplete copy")
         )
-
-    async def listed(self, storage: str, vmid: int, first: str) -> list[Volume]:
-        """Returns a guest's backups on a storage. Unless that is ``first``, only the copies from there."""
-        volumes = await self._storages.content(storage, vmid, ("backup",))
-        return volumes if storage == first else await _marked(self._storages.get(storage), volumes, first)
 
     async def write(self, order: Order, log: TaskLog) -> None:
         """Make a copy and check it, unless an earlier attempt has completed it.
@@ -124,14 +143,15 @@ class Writer:
                 return
             await self._intents.finish(self._remove)
             target = await target_of_copy(self._storages, type, vmid, at, order.options)
-            point = _mark(order.volume.storage) + secrets.token_hex(4)
+            point = origins.mark(order.volume.storage) + secrets.token_hex(4)
             with self._intents.operation() as intent:
                 record = Partial(storage=kind.id, file=target.unfinished)
                 await durable.in_thread(intent.write, record)
                 try:
                     packed = await self._fill(order, target, point, log)
                 except KvorumError as error:
-                    await target.failed(point, error, log)
+                    if not isinstance(error, DamagedSource):  # that is about the original
+                        await target.failed(point, error.damage if isinstance(error, BadCopy) else error, log)
                     raise
                 finally:
                     await asyncio.shield(self._intents.finish_one(intent, record, self._remove))
@@ -153,7 +173,7 @@ class Writer:
         volumes = await self._storages.content(kind.id, vmid, ("backup",))
         moment = prune.parse_backup_name(order.original.volid)
         if same := [each for each in volumes if prune.parse_backup_name(each.volid) == moment]:
-            if await _marked(kind, same, first):
+            if await origins.copies_from(first, kind, same):
                 return False
             raise Impossible(f"'{same[0].volid}' exists there already; choose a place with other files")
         if isinstance(kind, PbsStorage) and any(
@@ -164,7 +184,10 @@ class Writer:
 
     async def _fill(self, order: Order, target: Target, point: str, log: TaskLog) -> Packed:
         if order.endpoint is not None:
-            async with connect_nbd(order.endpoint, self._sockets, point[4:], [EXPORT], read_only=True) as at:
+            exports = [*order.content.devices, SUMS_EXPORT] if order.content else [EXPORT]
+            async with connect_nbd(order.endpoint, self._sockets, point[4:], exports, read_only=True) as at:
+                if order.content is not None:
+                    return await self._back_up(_Disks(at, order.content, True), order, target, point, log)
                 served = ServedFile(socket=str(at), size_bytes=order.original.size)
                 return await self._run(_copy_job(order, target, order.original.volid, served), order, log)
         source = self._storages.of(order.volume)
@@ -183,38 +206,55 @@ class Writer:
             checked = await client.extract(Extract(archive=archive, disks=[]), _shown(log))
             if checked.missing:
                 raise DamagedSource(f"'{archive}' is incomplete: its end is missing")
-        try:
-            return await self._back_up(archive, order, target, point, log)
-        except DamagedSource as error:  # also of the copy's check, or of a repository that does not answer
-            raise BackupError(str(error)) from None
+        content = await client.inspect_backup(archive)
+        is_tar = order.subject[0] is GuestType.CONTAINER and isinstance(target, File)
+        with tempfile.TemporaryDirectory(prefix="kvorum-copy-") as folder:
+            disks = _Disks(Path(folder, "nbd"), content, not isinstance(archive, str))
+            job = Serve(
+                archive=archive, socket=str(disks.socket), cached_pieces=CACHED_PIECES if is_tar else 0
+            )
+            try:
+                async with client.served(job):
+                    return await self._back_up(disks, order, target, point, log)
+            except DamagedSource as error:
+                if isinstance(archive, Snapshot):
+                    raise
+                raise BackupError(str(error)) from None  # a backup server that fails looks like damage
 
     async def _back_up(
-        self, archive: Archive, order: Order, target: Target, point: str, log: TaskLog
+        self, source: _Disks, order: Order, target: Target, point: str, log: TaskLog
     ) -> Packed:
-        (type, vmid, _), identity = order.subject, order.original.identity or ""
-        content = await client.inspect_backup(archive)
+        """Back the disks of the original up like a guest's."""
+        (type, vmid, at), identity = order.subject, order.original.identity or ""
+        socket, content = source.socket, source.content
+        disks = [Disk(device=name, socket=str(socket), export=name) for name in content.devices]
+        job = target.job(point, identity, content.configs, disks)
+        if isinstance(job, Save):
+            origin = origins.mark(order.volume.storage)
+            sums = Disk(device="", socket=str(socket), export=SUMS_EXPORT) if source.has_sums else None
+            copying = Copying(
+                origin=origin, sums=sums, part=target.last_part(origin), least_part_bytes=PART_BYTES
+            )
+            job = replace(job, time=at, copy=copying)
         async with contextlib.AsyncExitStack() as stack:
-            socket = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-copy-")), "nbd")
-            is_tar = type is GuestType.CONTAINER and isinstance(target, File)
-            serve = Serve(archive=archive, socket=str(socket), cached_pieces=CACHED_PIECES if is_tar else 0)
-            await stack.enter_async_context(client.served(serve))
-            disks = [Disk(device=name, socket=str(socket), export=name) for name in content.devices]
-            job = target.job(point, identity, content.configs, disks)
-            if is_tar and isinstance(target, File):
+            if type is GuestType.CONTAINER and isinstance(target, File):
                 config = ContainerConfig.parse(vmid, content.configs.get(backups.CONFIG, ""), backups.CONFIG)
                 exports = {name.removeprefix("drive-"): Export(socket, name) for name in content.devices}
                 view = await stack.enter_async_context(self._views.mounted(config, exports))
                 job = await tar_job(target, view, config, identity, content.configs, log)
-            return await self._run(job, order, log)
+            try:
+                return await self._run(job, order, log)
+            except (
+                DamagedSource
+            ) as error:  # the copy has failed its check, which says nothing of the original
+                raise BadCopy(error) from None
 
     async def _run(self, job: Writing, order: Order, log: TaskLog) -> Packed:
         if isinstance(job, Pack):
-            mark = {str(attributes.origin_path(Path(job.archive))): _mark(order.volume.storage)}
+            mark = {str(attributes.origin_path(Path(job.archive))): origins.mark(order.volume.storage)}
             job = replace(job, sidecars=job.sidecars | mark)
-        elif isinstance(job, Save):
-            job = replace(job, time=order.subject[2])
         need = Need(order.options.storage, job.size_bytes if isinstance(job, CopyFile) else 0)
-        return await guarded(
+        return await room.guarded(
             self._storages, need,
             lambda: client.pack(job, _shown(log), lambda pid: lower_priority(self._manager, pid)),
         )  # fmt: skip
@@ -237,24 +277,3 @@ def _shown(log: TaskLog) -> client.OnReport:
             log.progress(report.fraction, report.text)
 
     return show
-
-
-def _mark(first: str) -> str:
-    """**A stored format:** the text beside a copied file, or the start of another copy's point in time."""
-    return f"{zlib.crc32(first.encode()):08x}"
-
-
-async def _marked(kind: StorageKind, volumes: Sequence[Volume], first: str) -> list[Volume]:
-    """Returns those backups of one guest that are copies from the storage ``first``."""
-    if not volumes:
-        return []
-    ids = [VolumeId.parse(each.volid) for each in volumes]
-    if isinstance(kind, ResticStorage):
-        marks = {each.name: each.state.key for each in (await kind.catalog()).backups}
-    elif isinstance(kind, PbsStorage):
-        groups = [await kind.rows(volumes[0].vmid or 0, type.prefix) for type in GuestType]
-        marks = {str(name): row.label.point for rows in groups for name, row in rows.items() if row.label}
-    else:
-        marks = await kind.access(attributes.origins, {id.name: kind.file(id) for id in ids})
-    pairs = zip(volumes, ids, strict=True)
-    return [volume for volume, id in pairs if marks.get(id.name, "").startswith(_mark(first))]

@@ -7,13 +7,14 @@ import contextlib
 import logging
 import time
 import uuid
-from collections.abc import Callable, Coroutine
+from collections.abc import Mapping
 from functools import partial
-from typing import Any
 
 from kvorum.backup.errors import BackupError
+from kvorum.backup.places.model import Place
+from kvorum.backup.places.pruner import Pruner
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
-from kvorum.backup.vzdump import containers
+from kvorum.backup.vzdump import containers, room
 from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
@@ -38,11 +39,12 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig, Mount
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
+from kvorum.lifecycle.disk_faults import known_damage
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointInTime, PointsInTime
-from kvorum.storage import StorageError, Storages, identities, prune
+from kvorum.storage import identities
+from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.roles.backups import reclaim
 from kvorum.storage.space import Need
 
 log = logging.getLogger(__name__)
@@ -59,10 +61,11 @@ class GuestBackups:
     """Backs up guests of this node, one at a time."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, points: PointsInTime, holds: Holds, views: Views
+        self, manager: GuestManager, pruner: Pruner, points: PointsInTime, holds: Holds, views: Views
     ) -> None:
         self._manager = manager
-        self._storages = storages
+        self._storages = manager.storages
+        self._pruner = pruner
         self._points = points
         self._holds = holds
         self._views = views
@@ -149,36 +152,66 @@ class GuestBackups:
                 log.line(detail("adding notes to backup"))
             identity = identities.token_of(self._manager.store, vmid)
             await target.complete(point.id, packed, self._notes(config, options), identity, log)
+            if running and not stopped:  # the disks of a stopped guest were checked before
+                await self._check_disks(point, target)
         return packed.file_bytes, tuple(point.disks)
+
+    async def _check_disks(self, point: PointInTime, target: Target) -> None:
+        """Raise ``BackupError`` after the backup of a damaged disk. It stays, but counts as failed."""
+        config = point.config
+        if damage := await known_damage(self._storages, {key: config.disks[key] for key in point.disks}):
+            if target.volid:
+                volume = VolumeId.parse(target.volid)
+                await self._storages.volumes.save_verification(volume, damage, failed=True)
+            timeline = config.type.timeline(config.vmid)
+            raise BackupError(f"{config.label}: {damage}, so its new backup does not count; see '{timeline}'")
+
+    async def make_room(self, vmid: int, options: BackupOptions, log: InfoLog, *, has_failed: bool) -> None:
+        """Apply the retention first if the last backup has failed, or if its size no longer fits.
+
+        Raises ``NoSpace`` if it does not fit afterwards.
+        """
+        if not options.storage:
+            return
+        size = 0
+        if not isinstance(kind := self._storages.get(options.storage), BackupStorage):
+            await kind.activate()
+            own = [
+                each for each in await self._storages.content(kind.id, vmid, ("backup",)) if not each.earlier
+            ]
+            size = max(((each.ctime, each.size) for each in own if not each.has_failed), default=(0, 0))[1]
+        if not (has_failed or await room.shortage(self._storages, kind.id, size)):
+            return
+        await self._pruner.prune_guest(self._series(vmid), options, log, beforehand=True)
+        await self.reclaim(options, log)
+        # A guest that has become smaller would never get another backup by the size of its last one.
+        size = min(size, await self.data_bytes(vmid))
+        if reason := await room.shortage(self._storages, kind.id, size):
+            raise room.refusal(reason)
+
+    async def data_bytes(self, vmid: int) -> int:
+        """Returns the data on the disks that a guest's backup includes. Raises ``KvorumError``."""
+        config = self._manager.registry.config(vmid)
+        disks = (disk for key, disk in config.disks.items() if key not in config.left_out_of_backups)
+        sizes = {disk.volume: disk.size_bytes or 0 for disk in disks if disk.volume and not disk.is_cdrom}
+        return sum([await self._storages.volumes.data_bytes(*each) for each in sizes.items()])
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
         """Remove the guest's backups that the retention rules don't keep. Those of an earlier guest stay."""
-        if not options.rules:
-            return
-        rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
-        log.line(detail(f"prune older backups with retention: {rules}"))
-        removed, type = 0, self._manager.type_of(vmid)
-        volumes = await self._storages.content(options.storage, vmid, ("backup",))
-        for backup in prune.mark_backups((each for each in volumes if not each.earlier), options.rules):
-            if (backup.type, backup.vmid, backup.mark) == (type.api, vmid, "remove"):
-                if self._storages.volumes.backup_readers.node_of(VolumeId.parse(backup.volid)):
-                    log.line(f"keeping backup '{backup.volid}' for now, because its files are being read")
-                    continue
-                log.line(f"removing backup '{backup.volid}'")
-                try:
-                    await self._storages.volumes.remove(VolumeId.parse(backup.volid))
-                except StorageError as error:
-                    raise StorageError(
-                        f"the new backup is good, but the older ones were not pruned: {error}"
-                    ).with_cause(error.cause) from error
-                removed += 1
-        log.line(detail(f"pruned {removed} backup(s) not covered by keep-retention policy"))
+        await self._pruner.prune_guest(self._series(vmid), options, log)
+
+    def rules(self, options: BackupOptions) -> Mapping[str, int]:
+        """Returns the rules that a job applies in its first place."""
+        return self._pruner.rules_in(options.storage, options)
+
+    def _series(self, vmid: int) -> tuple[str, int, str]:
+        return self._manager.type_of(vmid).api, vmid, identities.token_of(self._manager.store, vmid)
 
     async def reclaim(self, options: BackupOptions, log: InfoLog) -> None:
         """Free the space of the backups that a job has removed. A failure only causes a warning."""
         try:
             if options.storage:
-                await reclaim(self._storages.get(options.storage), log.line)
+                await self._pruner.reclaim(Place(options.storage, self._manager.store.node), log)
         except KvorumError as error:
             log.warn(f"can't free the space of removed backups: {error}")
 
@@ -198,7 +231,9 @@ class GuestBackups:
             if not target.options.storage:
                 return await self._run_worker(point, target, progress)
             need = Need(target.options.storage, 0)
-            return await guarded(self._storages, need, partial(self._run_worker, point, target, progress))
+            return await room.guarded(
+                self._storages, need, partial(self._run_worker, point, target, progress)
+            )
         except KvorumError as error:
             await target.failed(point.id, error, progress.log)
             raise
@@ -292,15 +327,6 @@ class GuestBackups:
         settings = {key: value for key, value in config.settings.items() if key not in _OMITTED_KEYS}
         values = {**settings, "description": comments} if comments else settings
         return parse_config(config.vmid, "").edit(values).document.render()
-
-
-async def guarded(storages: Storages, need: Need, write: Callable[[], Coroutine[Any, Any, Packed]]) -> Packed:
-    """Write a backup, and abort if its storage stops answering or gets full. Raises ``KvorumError``."""
-    kind = storages.get(need.storage)
-    # A storage with nothing but backups may fill up. Only a new backup makes it prune the old ones.
-    may_fill = set(kind.entry.content) == {"backup"} and not need.size_bytes
-    async with storages.space.reserve([] if may_fill else [need]) as room:
-        return await kind.run_with_watchdog(room.guard(write()))
 
 
 async def tar_job(

@@ -13,6 +13,7 @@ from typing import Protocol
 
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
+from kvorum.backup.places.model import Place
 from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
@@ -42,7 +43,6 @@ class SecondCopies(Protocol):
     """Keeps backups in a second place. ``twins/debts.py`` describes the methods."""
 
     async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None: ...
-    async def prune(self, vmid: int, options: BackupOptions, log: TaskLog) -> None: ...
     async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]: ...
     def release(self, volumes: Collection[str]) -> None: ...
 
@@ -112,7 +112,8 @@ class BackupJobs:
         try:
             await self._reporter.notify_ended(job.recipients, results, command, error)
             saved = {result.vmid for result in results if result.file}
-            await self._reporter.record_failure([vmid for vmid in job.vmids if vmid not in saved])
+            failed = [vmid for vmid in job.vmids if vmid not in saved]
+            await self._reporter.record_failure(failed, job.options.job_id)
         except Exception:
             logging.getLogger(__name__).exception("the backup's notification")
 
@@ -139,12 +140,12 @@ class BackupJobs:
                     async with self._turns.next_guest(turn, left, options.lockwait_s, log.line) as vmid:
                         left.remove(vmid)
                         results.append(await self._back_up_one(vmid, job, task_log, who))
-                unsaved = await _back_up_settings(job, log)
+                unsaved = await self._back_up_settings(job, log)
+                if job.twins is not None and job.owed:  # only now, so that no guest's first copy waits for it
+                    self._turns.only_copies(turn)
+                    damaged = await job.twins.copy_now(job.owed, log)
+                    results[:] = [_unless_damaged(each, damaged.get(each.vmid), log) for each in results]
                 if any(result.file for result in results):
-                    if job.twins is not None:  # only now, so that no guest's first copy waits for it
-                        self._turns.only_copies(turn)
-                        damaged = await job.twins.copy_now(job.owed, log)
-                        results[:] = [_unless_damaged(each, damaged.get(each.vmid), log) for each in results]
                     await self._backups.reclaim(options, log)
                 await hook().run("job-end")
             except BaseException as error:
@@ -154,6 +155,22 @@ class BackupJobs:
             raise BackupError(f"the cluster's settings are not backed up: {unsaved}")
         succeeded = all(result.file for result in results)
         log.line(task_lines.detail(f"Backup job finished {'successfully' if succeeded else 'with errors'}"))
+
+    async def _back_up_settings(self, job: BackupJob, log: InfoLog) -> str:
+        """Returns the error, or "". The guests' copies and the hook script must not suffer from it."""
+        if job.settings is None:
+            return ""
+        if not (storage := job.options.storage):
+            return "they need a storage instead of 'dumpdir'"
+        if job.twins is not None:
+            job.owed.append(name := f"settings {job.options.job_id} {job.options.further}")
+            await job.twins.owe(0, name, job.options, log)
+        try:
+            rules = self._backups.rules(job.options)
+            await job.settings.back_up(Place(storage, self._manager.store.node), rules, log)
+        except KvorumError as error:
+            return str(error)
+        return ""
 
     async def _back_up_one(self, vmid: int, job: BackupJob, task_log: TaskLog, who: str) -> Result:
         """Back up one guest, and return the result.
@@ -178,14 +195,16 @@ class BackupJobs:
             name = config.name
             hook = HookScript(options.script, log.line, {**environment, "HOSTNAME": name})
             await hook.run("backup-start", *hook_args)
+            has_failed = self._reporter.has_failed(vmid, options.job_id)
+            await self._backups.make_room(vmid, options, log, has_failed=has_failed)
             target = await self._backups.target(vmid, options)
             if job.twins is not None:
                 job.owed.append(target.volid)
                 await job.twins.owe(vmid, target.volid, options, log)
             size, disks = await self._backups.back_up(vmid, target, hook, log, who)
             # The backup is good, even if a later step fails.
-            await self._reporter.record_success(vmid, start_time, options.storage, disks)
-            await (job.twins or self._backups).prune(vmid, options, log)
+            await self._reporter.record_success(vmid, start_time, options, disks)
+            await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(
                 task_lines.result(
@@ -231,16 +250,6 @@ class BackupJobs:
         except KvorumError as error:
             log.warn(str(error))
         return True
-
-
-async def _back_up_settings(job: BackupJob, log: InfoLog) -> str:
-    """Returns the error, or "". The guests' copies and the hook script must not suffer from it."""
-    try:
-        if job.settings is not None:
-            await job.settings.back_up(job.options, log)
-    except KvorumError as error:
-        return str(error)
-    return ""
 
 
 def _unless_damaged(result: Result, damage: str | None, log: InfoLog) -> Result:

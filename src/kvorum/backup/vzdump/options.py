@@ -25,7 +25,7 @@ AUTO = "auto"
 
 @dataclass(frozen=True, slots=True)
 class Second:
-    """The second place of a job's backups."""
+    """A further place of a job's backups."""
 
     storage: str
     node: str = ""
@@ -36,6 +36,11 @@ class Second:
         """Returns the second place of a job that writes to ``storage``, if it has one."""
         name, node = (str(options.get(key) or "") for key in ("second-storage", "second-node"))
         return cls(name or storage, node) if name or node else None
+
+    @classmethod
+    def offsite_of(cls, options: Mapping[str, object]) -> Second | None:
+        """Returns a job's place off site, if it has one."""
+        return cls(str(name)) if (name := options.get("offsite-storage")) else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +68,19 @@ class BackupOptions:
     second: Second | None = None
     job_id: str = ""
     scratch_storage: str = ""
+    offsite: Second | None = None
+    """A third place, which keeps what its storage's own rules keep."""
+    second_rules: Mapping[str, int] | None = None
+    """The rules in the second place, unless they are ``rules``."""
+    removes: bool = True
+    """Whether the run prunes in any place."""
+    keeps_tested: bool = False
+    """Whether the newest backup that has passed its test stays."""
+
+    @property
+    def further(self) -> list[Second]:
+        """The places that get a copy of each backup."""
+        return [each for each in (self.second, self.offsite) if each is not None]
 
     @classmethod
     def of(cls, merged: Mapping[str, object], processors: int) -> BackupOptions:
@@ -74,7 +92,7 @@ class BackupOptions:
         dumpdir = str(merged.get("dumpdir") or "")
         storage = "" if dumpdir else str(merged["storage"])
         template = str(merged.get("notes-template") or "")
-        for name in ("notes-template", "protected", "second-storage", "second-node"):
+        for name in ("notes-template", "protected", "second-storage", "second-node", "offsite-storage"):
             if merged.get(name) and not storage:
                 raise ParameterError({name: "needs 'storage'; it can't be used with 'dumpdir'"})
         check_template(template)
@@ -98,6 +116,10 @@ class BackupOptions:
             second=Second.of(merged, storage),
             job_id=str(merged.get("job-id") or ""),
             scratch_storage=_scratch_storage(str(merged.get("fleecing") or "")),
+            offsite=Second.offsite_of(merged),
+            second_rules=_rules(str(own)) if (own := merged.get("second-prune-backups")) else None,
+            removes=bool(storage and merged["remove"]),
+            keeps_tested=bool(merged.get("restore-test")),
         )
 
 

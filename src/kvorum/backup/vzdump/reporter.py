@@ -9,9 +9,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode
+from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, event
+from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
 from kvorum.core.sections import Section
@@ -34,26 +37,42 @@ class BackupReporter:
         self._defaults = defaults
 
     async def record_success(
-        self, vmid: int, start_time: float, storage: str, disks: tuple[str, ...]
+        self, vmid: int, start_time: float, options: BackupOptions, disks: tuple[str, ...]
     ) -> None:
         """Record a guest's successful backup in backup-state.json.
 
-        ``start_time`` is the time at which the backup started, in Unix seconds. ``storage`` is empty for a
-        backup to a ``dumpdir``.
+        ``start_time`` is the time at which the backup started, in Unix seconds.
         """
-        place = {"storage": storage, "node": self._store.node, "disks": disks}
-        await self._record([vmid], last_success=start_time, last_failure=0.0, ended=time.time(), **place)
+        await self._record(
+            [vmid], options.job_id, last_success=start_time, last_failure=0.0, ended=time.time(),
+            storage=options.storage, node=self._store.node, disks=disks,
+        )  # fmt: skip
 
-    async def record_failure(self, vmids: Sequence[int]) -> None:
-        """Record in backup-state.json that the backups of these guests have just failed."""
+    async def record_failure(self, vmids: Sequence[int], job: str) -> None:
+        """Record that the backups of these guests have just failed. ``job`` is empty for a run by hand."""
         if vmids:
-            await self._record(vmids, last_failure=time.time())
+            await self._record(vmids, job, last_failure=time.time())
 
-    async def _record(self, vmids: Sequence[int], **fields: object) -> None:
+    def has_failed(self, vmid: int, job: str) -> bool:
+        """Returns whether a guest's last backup has failed, or its last one by this job."""
+        state = last_backups(self._store).get(vmid, BackupState())
+        return bool(state.last_failure or state.jobs.get(job, state).last_failure)
+
+    async def _record(self, vmids: Sequence[int], job: str, **fields: object) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}
-            states |= {vmid: replace(states.get(vmid, BackupState()), **fields) for vmid in vmids}
+            jobs = {id: each.options.get("storage") for id, each in backup_jobs(self._store).items()}
+            # A run by hand counts for the jobs that write to the same storage.
+            ids = [job] if job else [id for id in jobs if jobs[id] and jobs[id] == fields.get("storage")]
+            for vmid in vmids:
+                state = states.get(vmid, BackupState())
+                own = {
+                    id: replace(state.jobs.get(id, BackupState()), **fields)
+                    for id in ids
+                    if job or id in state.jobs
+                }
+                states[vmid] = replace(state, jobs={**state.jobs, **own}, **fields)
             edit.write(FILE, encode(states))
 
         try:
@@ -88,7 +107,7 @@ class BackupReporter:
         reason = "interrupted by a restart of the node or of pvedaemon"
         if missed:
             reason += f"; not backed up: {named(missed, containers(self._store.guests()))}"
-        await self.record_failure(missed)
+        await self.record_failure(missed, recipients.job_id)
         await self.notify_ended(recipients, [], command, reason)
 
     async def notify_ended(

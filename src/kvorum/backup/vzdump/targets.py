@@ -12,7 +12,8 @@ from pathlib import Path
 
 from msgspec.structs import asdict
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.damage import note_damage
+from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker.jobs import Disk, Pack, Packed, PackFiles, Save, Send, Writing
 from kvorum.core.error_codes import ErrorCode
@@ -23,11 +24,12 @@ from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.backups_only import BackupStorage
-from kvorum.storage.kinds.directory.attributes import identity_path, remove_failure_logs
+from kvorum.storage.errors import NoSpace
+from kvorum.storage.kinds.directory.attributes import identity_path, note_size, remove_failure_logs
 from kvorum.storage.kinds.pbs.catalog import Label, Name, Snapshot
 from kvorum.storage.kinds.pbs.server import Locked
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.kinds.restic.catalog import Catalog, Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
 from kvorum.storage.model import Verification
 from kvorum.storage.roles.backups import Backups
@@ -86,6 +88,10 @@ class Target(ABC):
         that wrote the data (see ``job``). Raises ``KvorumError``.
         """
 
+    def last_part(self, origin: str) -> str:
+        """Returns the snapshot at which an earlier attempt to copy this backup has stopped, or ""."""
+        return ""
+
     async def failed(self, point: str, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # optional to override
         """Clean up after the worker has failed."""
 
@@ -118,8 +124,11 @@ class File(Target):
         return PackFiles(**asdict(self.job("", identity, configs, [])), command=command, expected_bytes=size)
 
     async def complete(self, point: str, packed: Packed, notes: str, identity: str, log: TaskLog) -> None:
-        if self.stored is not None and (notes or self.options.protected):
-            kind, volume = self.stored
+        if self.stored is None:
+            return
+        kind, volume = self.stored
+        await kind.access(note_size, Path(self.name))
+        if notes or self.options.protected:
             await Backups.of(kind).annotate(volume, notes or None, self.options.protected or None)
 
     async def remove_old_logs(self, vmid: int) -> None:
@@ -132,17 +141,23 @@ class File(Target):
 
 @dataclass(frozen=True, kw_only=True)
 class _Repository(Target):
+    storages: Storages
     kind: ResticStorage
     volume: VolumeId
-    base_snapshot: str
+    vmid: int
+    catalog: Catalog
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Save:
-        options = self.options
+        options, previous = self.options, self.catalog.newest(self.vmid)
         return Save(
             repository=self.kind.repository, volume=self.name, tags=data_tags(point, self.volume.name),
-            base=self.base_snapshot, configs=configs, disks=disks,
+            base=previous.snapshot.id if previous else "", configs=configs, disks=disks,
+            now=int(time.time()), damage=self.catalog.damage(self.vmid),
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
+
+    def last_part(self, origin: str) -> str:
+        return self.catalog.last_part(self.volume.name, origin)
 
     async def complete(self, point: str, packed: Packed, notes: str, identity: str, log: TaskLog) -> None:
         record = Record(
@@ -152,13 +167,16 @@ class _Repository(Target):
         await self.kind.complete(self.volume, record)
 
     async def failed(self, point: str, error: KvorumError, log: TaskLog) -> None:
-        """Reclaim space if the backup failed because the repository is full.
+        """Reclaim space if the repository is full, and record any damage that the check has found.
 
         After any other error, the uploaded data is kept, so that the next backup need not send it again.
         """
-        if "no space left" in str(error):
-            with contextlib.suppress(KvorumError):
+        with contextlib.suppress(KvorumError):
+            if isinstance(error, NoSpace) or "no space left" in str(error):
                 await self.kind.reclaim(log.line, storage_is_full=True)
+            elif isinstance(error, DamagedSource) and (previous := self.catalog.newest(self.vmid)):
+                # Most pieces are those of the last backup too. The next one reads them all back.
+                await note_damage(self.storages, VolumeId(self.kind.id, previous.name), error)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -257,7 +275,8 @@ async def _named(stem: str, storages: Storages, type: GuestType, vmid: int, opti
         if not await asyncio.to_thread(path.parent.is_dir):
             raise BackupError(f"dumpdir: the directory '{path.parent}' does not exist")
     elif isinstance(kind := backup_storage(storages, options.storage), ResticStorage):
-        return await _in_repository(kind, type, vmid, VolumeId(kind.id, f"backup/{stem}.{FORMAT}"), options)
+        volume = VolumeId(kind.id, f"backup/{stem}.{FORMAT}")
+        return await _in_repository(storages, kind, (type, vmid), volume, options)
     else:
         await kind.activate()
         volume = VolumeId(kind.id, f"backup/{name}")
@@ -286,16 +305,23 @@ def backup_storage(storages: Storages, name: str) -> StorageKind:
 
 
 async def _in_repository(
-    kind: ResticStorage, type: GuestType, vmid: int, volume: VolumeId, options: BackupOptions
+    storages: Storages,
+    kind: ResticStorage,
+    guest: tuple[GuestType, int],
+    volume: VolumeId,
+    options: BackupOptions,
 ) -> Target:
-    previous = (await kind.catalog(create=True)).newest(vmid)
+    (type, vmid), catalog = guest, await kind.catalog(create=True)
+    previous = catalog.newest(vmid)
     return _Repository(
         options=options,
         name=str(volume),
         log=Path(kind.repository.folder, f"{type.api}-{vmid}.log"),
         tracker=_tracker(kind),
         base=previous.state.key if previous is not None else "",
-        base_snapshot=previous.snapshot.id if previous is not None else "",
+        storages=storages,
+        catalog=catalog,
+        vmid=vmid,
         kind=kind,
         volume=volume,
     )

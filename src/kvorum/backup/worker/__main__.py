@@ -10,7 +10,7 @@ import os
 import signal
 import sys
 import threading
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 
 import msgspec
@@ -19,10 +19,12 @@ from kvorum.backup.errors import DamagedArchive
 from kvorum.backup.pieces import data_bytes
 from kvorum.backup.restic import reading
 from kvorum.backup.worker import archives, packing, pieced, serving
+from kvorum.backup.worker.exported import ExportedBackup
 from kvorum.backup.worker.jobs import (
     Archive,
     Content,
     CopyFile,
+    Exported,
     Extract,
     Failed,
     Inspect,
@@ -49,8 +51,11 @@ def main() -> int:
     except NbdError as error:
         _send_report(Failed(cause=str(error), disk=True, path=error.path, code=error.code))
         return 1
+    except DamagedArchive as error:
+        _send_report(Failed(cause=str(error), is_damaged=True, piece=error.piece))
+        return 1
     except KvorumError as error:
-        _send_report(Failed(cause=str(error), is_damaged=isinstance(error, DamagedArchive)))
+        _send_report(Failed(cause=str(error)))
         return 1
     return 0
 
@@ -105,7 +110,9 @@ def _inspect(archive: Archive, measures: bool) -> Content:
     return msgspec.structs.replace(content, data_bytes=data)
 
 
-def _opened(archive: Snapshot | pbs.Snapshot) -> AbstractContextManager[pieced.PiecedBackup]:
+def _opened(archive: Snapshot | pbs.Snapshot | Exported) -> AbstractContextManager[pieced.PiecedBackup]:
+    if isinstance(archive, Exported):
+        return nullcontext(ExportedBackup(archive))
     if isinstance(archive, Snapshot):
         return reading.opened(archive, _send_report)
     from kvorum.backup.pbs.reading import opened

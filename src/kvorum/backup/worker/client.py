@@ -31,6 +31,7 @@ from kvorum.backup.worker.jobs import (
 )
 from kvorum.blocks.nbd import NbdError
 from kvorum.core import programs
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.repository import Snapshot
@@ -70,22 +71,36 @@ async def pack(job: Writing, on_report: OnReport, on_start: Callable[[int], Awai
 
 
 @contextlib.asynccontextmanager
-async def served(job: Serve) -> AsyncIterator[None]:
-    """Have a worker export an archive's disks over NBD while the context is open. Raises ``BackupError``."""
+async def served(job: Serve) -> AsyncIterator[list[Notice]]:
+    """Have a worker export an archive's disks over NBD while the context is open. Raises ``BackupError``.
+
+    Yields a list that gets a notice for each piece that can't be read.
+    """
+    failures: list[Notice] = []
     async with _worker(job) as process:
         await _send_job(process, job, Serving, lambda progress: None)
-        failed_read = asyncio.create_task(process.stdout.readline())
-        try:
-            yield
-        except KvorumError as error:
-            # QEMU knows only that a read has failed. The worker has reported the reason before.
-            await asyncio.wait({failed_read}, timeout=0.1)
-            line = failed_read.result() if failed_read.done() else b""
-            if line and isinstance(report := msgspec.json.decode(line, type=Report), Notice):
-                raise BackupError(report.text) from error
-            raise
-        finally:
-            failed_read.cancel()
+
+        async def collect() -> None:
+            async for line in process.stdout:
+                if isinstance(report := msgspec.json.decode(line, type=Report), Notice):
+                    failures.append(report)
+
+        async with cancelled_on_exit(collecting := asyncio.create_task(collect())):
+            try:
+                yield failures
+            except KvorumError as error:
+                # QEMU knows only that a read has failed. The worker has reported the reason before.
+                await asyncio.wait({collecting}, timeout=0.1)
+                if failures:
+                    raise error_of(failures[0]) from error
+                raise
+
+
+def error_of(failure: Notice) -> BackupError:
+    """Returns the error for a failed read of a served backup."""
+    if failure.damaged is None:
+        return BackupError(failure.text)
+    return DamagedSource(failure.text, failure.damaged)
 
 
 async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
@@ -104,7 +119,9 @@ async def _send_job(process: Process, job: Job, result_type: type[R], on_report:
         if isinstance(report, Failed):
             if report.disk:
                 raise NbdError(report.cause, report.path, report.code)
-            raise (DamagedSource if report.is_damaged else BackupError)(report.cause)
+            raise (
+                DamagedSource(report.cause, report.piece) if report.is_damaged else BackupError(report.cause)
+            )
         if isinstance(report, Progress | Notice):
             on_report(report)
         if isinstance(report, result_type):

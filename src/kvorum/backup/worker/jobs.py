@@ -17,6 +17,19 @@ from kvorum.storage.kinds.restic.repository import Repository, Snapshot
 
 Archive = str | Snapshot | pbs.Snapshot
 """A backup: the path of its file, or its snapshot in a repository or on a backup server."""
+SUMS_EXPORT = "sums"
+"""The NBD export with the packed ``restic.sums`` of a served backup. A file has no such export."""
+
+
+class Exported(msgspec.Struct, frozen=True, kw_only=True, tag="exported"):
+    """A backup on another node, whose disks are the exports of a local NBD socket."""
+
+    name: str
+    socket: str
+    devices: dict[str, int]
+
+    def __str__(self) -> str:
+        return self.name
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
@@ -69,9 +82,11 @@ class Extract(msgspec.Struct, frozen=True, kw_only=True, tag="extract"):
     the archive is skipped if ``disks`` has no target for it.
     """
 
-    archive: Archive
+    archive: Archive | Exported
     disks: list[Disk | RawDisk]
     rate_bytes_s: int = 0
+    skips_damage: bool = False
+    """Whether a piece that can't be read is left as zeros. A file has no pieces."""
     source: ServedFile | None = None
     """The archive's file, if it is on another node. ``archive`` is then only its name in messages."""
 
@@ -86,6 +101,8 @@ class Serve(msgspec.Struct, frozen=True, kw_only=True, tag="serve"):
     socket: str
     cached_pieces: int = 0
     """How many pieces to keep in memory, if not the usual number."""
+    skips_damage: bool = False
+    """Whether a piece that can't be read is served as zeros, with a ``Notice``."""
 
 
 class _Writing(msgspec.Struct, frozen=True, kw_only=True):
@@ -128,6 +145,18 @@ class CopyFile(Pack, frozen=True, kw_only=True, tag="copy"):
     """The original's file, if it is on another node. ``original`` is then only its name in messages."""
 
 
+class Copying(msgspec.Struct, frozen=True, kw_only=True):
+    """What a ``Save`` needs to copy another backup."""
+
+    origin: str
+    """The mark of the original's storage."""
+    sums: Disk | None = None
+    """The checksums of the original's pieces."""
+    part: str = ""
+    """The snapshot at which an earlier attempt has stopped."""
+    least_part_bytes: int = 1 << 30
+
+
 class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     """The job of writing a backup's data to a restic snapshot, and reading it back to check it."""
 
@@ -141,6 +170,12 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
 
     The dirty bitmaps show what has changed since that backup.
     """
+    now: int = 0
+    """The present time in Unix seconds."""
+    damage: list[str] = []
+    """``Verification.damaged`` of the guest's backups. If there is any, all pieces are read back."""
+    copy: Copying | None = None
+    """Set if the disks are those of another backup."""
 
 
 class Send(_Writing, frozen=True, kw_only=True, tag="send"):
@@ -196,6 +231,8 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
 
     The worker repeats such a notice as the step goes on.
     """
+    damaged: str | None = None
+    """Set if ``text`` is about a damaged piece of a served backup: that piece's path, or else ""."""
 
 
 class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):
@@ -208,6 +245,8 @@ class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):
 
     The missing bytes are restored as zeros.
     """
+    skipped: dict[str, list[int]] = {}
+    """The numbers of each disk's pieces that could not be read, and are zeros now."""
 
 
 class Serving(msgspec.Struct, frozen=True, kw_only=True, tag="serving"):
@@ -229,6 +268,7 @@ class Failed(msgspec.Struct, frozen=True, kw_only=True, tag="failed"):
 
     cause: str
     is_damaged: bool = False
+    piece: str = ""
     disk: bool = False
     """Whether the error concerns a disk, and not the archive."""
     path: str = ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import threading
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -11,11 +10,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
 from kvorum.backup.archive.extents import CLUSTER_BYTES
-from kvorum.backup.errors import BackupError
+from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES, piece_count, piece_size
 from kvorum.backup.worker import nbd_server
 from kvorum.backup.worker.archives import Pace, SendReport, new_disks
-from kvorum.backup.worker.jobs import Extract, Extracted, Notice, Serve, Serving
+from kvorum.backup.worker.jobs import SUMS_EXPORT, Extract, Extracted, Notice, Serve, Serving
 from kvorum.backup.worker.serving import serve_disks
 
 T = TypeVar("T")
@@ -38,6 +37,10 @@ class PiecedBackup(ABC):
     @abstractmethod
     def read_piece(self, device: str, number: int) -> bytes:
         """Returns a piece, after checking its hash. Several threads may call this at once."""
+
+    def packed_sums(self) -> bytes:
+        """Returns the result of ``Sums.pack``, or nothing if the backup has no checksums."""
+        return b""
 
 
 def in_order(function: Callable[[T], R], items: Iterable[T], threads: int = READERS) -> Iterator[tuple[T, R]]:
@@ -68,32 +71,64 @@ def extract(job: Extract, backup: PiecedBackup, report: SendReport) -> Extracted
             else:
                 pace.skip(zero=piece_size(size, number))
 
+    skipped: dict[str, list[int]] = {}
+
+    def read(device: str, number: int) -> bytes:
+        try:
+            return backup.read_piece(device, number)
+        except DamagedArchive:
+            if not job.skips_damage:
+                raise
+            skipped.setdefault(device, []).append(number)
+            return bytes(piece_size(backup.sizes[device], number))
+
     with new_disks(job) as disks:
         for device, disk in disks.items():
-            read = functools.partial(backup.read_piece, device)
-            for number, data in in_order(read, with_data(device, backup.sizes[device])):
+            pieces = with_data(device, backup.sizes[device])
+            for number, data in in_order(functools.partial(read, device), pieces):
                 offset = number * PIECE_BYTES
                 runs = list(_data_ranges(data[: max(0, disk.size - offset)]))  # an EFI disk may be shorter
                 for start, end in runs:
                     disk.write(offset + start, memoryview(data)[start:end])
                 pace.step(len(data), len(data) - sum(end - start for start, end in runs))
-    return Extracted(total=pace.total, zero=pace.zero, missing={})
+    return Extracted(total=pace.total, zero=pace.zero, missing={}, skipped=skipped)
 
 
 def serve(job: Serve, backup: PiecedBackup, report: SendReport) -> Serving:
-    """Serve the disks of a backup until the process is ended. The first failed read is reported."""
-    first_failure = threading.Lock()
+    """Serve the disks of a backup until the process is ended. The first failure of each piece is reported."""
+    failed: set[tuple[str, int]] = set()
 
     @functools.lru_cache(maxsize=job.cached_pieces or CACHED_PIECES)
     def read(device: str, number: int) -> bytes:
         try:
             return backup.read_piece(device, number)
         except BackupError as error:
-            if first_failure.acquire(blocking=False):
-                report(Notice(text=str(error)))
-            raise
+            damaged = error.piece if isinstance(error, DamagedArchive) else None
+            if (device, number) not in failed:
+                failed.add((device, number))
+                report(Notice(text=str(error), damaged=damaged))
+            if damaged is None or not job.skips_damage:
+                raise
+            return bytes(piece_size(backup.sizes[device], number))
 
-    return serve_disks(job, {name: _ServedDisk(backup, name, read) for name in backup.sizes}, report)
+    disks: dict[str, nbd_server.ReadOnlyDisk] = {
+        name: _ServedDisk(backup, name, read) for name in backup.sizes
+    }
+    return serve_disks(job, disks | {SUMS_EXPORT: _Bytes(backup.packed_sums())}, report)
+
+
+class _Bytes(nbd_server.ReadOnlyDisk):
+    """Some bytes, with zeros up to the end of the next sector."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data + bytes(512 - len(data) % 512)
+        self.size = len(self._data)
+
+    def read(self, offset: int, length: int) -> bytes:
+        return self._data[offset : offset + length]
+
+    def ranges(self, offset: int, length: int) -> Iterator[tuple[int, bool]]:
+        yield length, True
 
 
 class _ServedDisk(nbd_server.ReadOnlyDisk):

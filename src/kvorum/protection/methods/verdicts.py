@@ -12,7 +12,17 @@ from kvorum.cluster.votes.current import present_shape
 from kvorum.core.errors import ParameterError
 from kvorum.guests import waivers
 from kvorum.guests.waivers import Need
-from kvorum.interface import Boolean, Command, Context, LoggedIn, Parameters, Privilege, Vmid, method
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    LoggedIn,
+    NoParameters,
+    Parameters,
+    Privilege,
+    Vmid,
+    method,
+)
 from kvorum.protection.verdict import Code, Level, Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
 
@@ -48,6 +58,22 @@ class VerdictRow(TypedDict):
     template: NotRequired[bool]
 
 
+class JobFault(TypedDict):
+    """What is wrong with one guest's backups of a job."""
+
+    vmid: int
+    finding: Statement
+
+
+class JobResult(TypedDict):
+    """The state of one backup job."""
+
+    id: str
+    last: NotRequired[int]
+    """The start of its newest backup, in Unix seconds. Missing if it has none."""
+    faults: list[JobFault]
+
+
 @method("GET", "/kvorum/cluster/protection", permission=LoggedIn(), protected=True,
         commands=(Command("pvecm protection", "vmid"),))  # fmt: skip
 async def verdicts(ctx: Context, p: VerdictQuestion) -> list[VerdictRow]:
@@ -77,26 +103,50 @@ async def set_needs(ctx: Context, p: Needs) -> None:
     await waivers.change(ctx.store, p.vmid, needs, ctx.identity.name)
 
 
+@method("GET", "/kvorum/cluster/backup-results", permission=Privilege("/", "Sys.Audit"), protected=True)
+async def job_results(ctx: Context, p: NoParameters) -> list[JobResult]:
+    """Say how each backup job is doing, by its own runs and by what lies in each of its places.
+    This covers the guests that you may audit. A job without such a guest is left out.
+    """
+    results: dict[str, JobResult] = {}
+    is_allowed = ctx.rights()
+    for vmid, verdict in sorted((await ctx.service(Verdicts).of_all_backups()).items()):
+        for id, findings in verdict.jobs.items() if is_allowed(f"/vms/{vmid}", "VM.Audit") else ():
+            result = results.setdefault(id, JobResult(id=id, faults=[]))
+            state, record = findings[0], verdict.facts.record.jobs.get(id)
+            last = int(record.last_success) if record and state.code is Code.BACKUP_FAILED else state.time
+            if last:
+                result["last"] = max(last, result.get("last", 0))
+            result["faults"] += [
+                JobFault(vmid=vmid, finding=_shown(each, verdict, is_allowed))
+                for each in findings
+                if each.level is not Level.FINE
+            ]
+    return list(results.values())
+
+
 def _require_guest(ctx: Context, vmid: int) -> None:
     if str(vmid) not in ctx.store.guests():
         raise ParameterError({"vmid": f"there is no guest {vmid}"})
 
 
-def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
-    """Returns a verdict without the names that the user may not see: of storages, and of HA's targets."""
+def _shown(finding: Statement, verdict: Verdict, is_allowed: Rights) -> Statement:
+    """Returns a finding without the names that the user may not see: of storages, and of HA's targets."""
 
     def sees(storage: str) -> bool:
         return any(is_allowed(f"/storage/{storage}", privilege) for privilege in _SEES_STORAGE)
 
-    def shown(finding: Statement) -> Statement:
-        if finding.places and not all(map(sees, verdict.storages)):
-            finding = replace(finding, places=None)
-        if finding.storage and not sees(finding.storage):
-            return replace(finding, storage=None, node=None)
-        if finding.code in (Code.HA_STARTS, Code.HA_MOVES) and not is_allowed("/", "Sys.Audit"):
-            return replace(finding, node=None)
-        return finding
+    if finding.places and not all(map(sees, verdict.storages)):
+        finding = replace(finding, places=None)
+    if finding.storage and not sees(finding.storage):
+        return replace(finding, storage=None, node=None)
+    if finding.code in (Code.HA_STARTS, Code.HA_MOVES) and not is_allowed("/", "Sys.Audit"):
+        return replace(finding, node=None)
+    return finding
 
+
+def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
+    """Returns a verdict as a user may see it."""
     facts = verdict.facts
     row = VerdictRow(
         vmid=facts.vmid,
@@ -104,9 +154,9 @@ def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
         name=facts.layout.name,
         type=verdict.type.api,
         level=verdict.level,
-        backup=list(map(shown, verdict.backup)),
+        backup=[_shown(each, verdict, is_allowed) for each in verdict.backup],
         replica=list(verdict.replica),
-        ha=list(map(shown, verdict.ha)),
+        ha=[_shown(each, verdict, is_allowed) for each in verdict.ha],
     )
     if verdict.test is not None:
         row["test"] = verdict.test

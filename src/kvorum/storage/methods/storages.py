@@ -58,7 +58,7 @@ from kvorum.storage.methods.models import (
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password, replace_passwords
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
-from kvorum.store.node_versions import check_peers
+from kvorum.store.node_versions import check_peers, node_versions
 
 _COPIES = ("replica", "last-state")
 """The types of the claims that only their own node knows."""
@@ -299,8 +299,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if conflict := next(filter(None, (entry.kind.conflict(entry, other) for other in old.entries)), ""):
         raise StorageError(conflict)
     secret_operations = _secret_operations(entry, p.secrets())
-    if entry.kind.encrypted and not p.password:
-        raise _missing_password_error(entry)
+    _check_password(entry, p.password or "")
     _check_known(ctx, options)
     keys = KeyChange.of(ctx.store, entry, key_in_place(ctx.store, entry) | given)
     await storages.set_up(entry)
@@ -375,8 +374,8 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
 
     entry = change(old).get(p.storage)
     _check_known(ctx, changes)
-    if entry.kind.encrypted and ("password" in delete or p.password == ""):
-        raise _missing_password_error(entry)
+    if "password" in delete or p.password is not None:
+        _check_password(entry, p.password or "")
     new_secrets = _secret_operations(entry, p.secrets())
     dropped_secrets = [key for key in SECRETS if key in (*delete, *p.secrets())]
     kept = [
@@ -486,6 +485,9 @@ def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
     """Refuse a setting that an older node does not know, because that node could not use the storage."""
     if "discard" in options:
         check_peers(ctx.store, "A storage's setting 'discard'")
+    for key in sorted(options.keys() & {"own-password", "append-only"}):
+        if message := node_versions(ctx.store).too_old_message(f"A storage's setting '{key}'", "0.6"):
+            raise ParameterError({key: message})
 
 
 async def _warn_of_copies(ctx: Context, storage: str) -> None:
@@ -560,11 +562,14 @@ def _unexpected_secret_error(name: str) -> ParameterError:
     return ParameterError({name: f"only {' and '.join(descriptions)} can have a {name}"})
 
 
-def _missing_password_error(entry: StorageEntry) -> ParameterError:
-    hint = "keep a copy in a safe place"
-    return ParameterError(
-        {"password": f"a {entry.type} storage needs a password, which encrypts its backups; {hint}"}
-    )
+def _check_password(entry: StorageEntry, password: str) -> None:
+    """Raise ``ParameterError`` if an encrypted storage can't have this password, which may be empty."""
+    if entry.kind.takes_password(entry) and not password:
+        message = f"a {entry.type} storage needs a password, which encrypts its backups"
+        raise ParameterError({"password": f"{message}; keep a copy in a safe place"})
+    if entry.kind.encrypted and password and not entry.kind.takes_password(entry):
+        message = f"storage '{entry.id}' keeps a password of its own in its folder"
+        raise ParameterError({"password": f"{message}; leave this one out"})
 
 
 def _formats(storages: Storages, entry: StorageEntry) -> Row:

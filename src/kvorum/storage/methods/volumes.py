@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from typing import Annotated
 
 import msgspec
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
@@ -30,7 +31,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.storage import identities, names, rights
+from kvorum.storage import identities, names, pins, rights
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
@@ -233,7 +234,12 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     await rights.require_backup(ctx, volume)
     storages = ctx.service(Storages)
     storages.volumes.check_unfrozen(volume, "changed")
-    await Backups.of(storages.of(volume)).annotate(volume, p.notes, p.protected)
+    kind = storages.of(volume)
+    await Backups.of(kind).annotate(volume, p.notes, p.protected)
+    if p.protected is not None:
+        storages.volumes.note_changed_backups(kind.id)
+        with contextlib.suppress(KvorumError):  # the next listing records the pin
+            await pins.note_one(ctx.store, kind.entry, str(volume), is_pinned=p.protected)
 
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)

@@ -18,6 +18,11 @@ class Backups(StorageKind):
     def refusal(cls, kind: StorageKind) -> StorageError:
         return StorageError(f"storage '{kind.id}' keeps no backups, and so no notes or protection")
 
+    @property
+    def keeps_all(self) -> bool:
+        """Whether the storage's server refuses all removals, so that no retention applies."""
+        return False
+
     @abstractmethod
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         """Set the notes and the protection of a backup.

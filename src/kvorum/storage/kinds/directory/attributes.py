@@ -2,12 +2,13 @@
 
 ``FILE.notes`` contains the notes, and ``FILE.verified`` the result of the last restore test. If the empty
 file ``FILE.protected`` exists, the backup is protected against removal. A further file has the identity of
-the backup's VM (see ``identity_path``).
+the backup's VM (see ``identity_path``), and another one the backup's size.
 """
 
 from __future__ import annotations
 
 import contextlib
+import os
 from pathlib import Path
 from typing import TypedDict
 
@@ -33,7 +34,7 @@ class Attributes(TypedDict, total=False):
     identity: str | None
 
 
-def read(path: Path, content: str) -> Attributes:
+def read(path: Path, content: str, stat: os.stat_result) -> Attributes:
     """Returns the attributes of a backup, or an empty dict for any other type of content."""
     if content != "backup":
         return {}
@@ -46,7 +47,18 @@ def read(path: Path, content: str) -> Attributes:
         )
     with contextlib.suppress(OSError):
         attributes["identity"] = identities.token_in(_start_of(identity_path(path)))
+    if fault := _cut_off(path, stat.st_size):
+        at = max(int(stat.st_ctime), attributes["verification"].time if "verification" in attributes else 0)
+        attributes["verification"] = Verification(state="failed", time=at, text=fault, damaged="")
     return attributes
+
+
+def _cut_off(path: Path, size: int) -> str:
+    """Returns a sentence if a backup's file is empty, or shorter than when it was written."""
+    with contextlib.suppress(OSError, ValueError):
+        if size < (written := int(_start_of(size_path(path)))):
+            return f"the file is cut off: it has {size} of {written} bytes"
+    return "" if size else "the file is empty"
 
 
 def _start_of(path: Path) -> str:
@@ -101,6 +113,7 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
     _notes_path(path).unlink(missing_ok=True)
     _verification_path(path).unlink(missing_ok=True)
     origin_path(path).unlink(missing_ok=True)
+    size_path(path).unlink(missing_ok=True)
     if format := next((each for each in (".vma", ".tar") if each in path.name), ""):
         identity_path(path).unlink(missing_ok=True)
         path.with_name(f"{path.name.partition(format)[0]}.log").unlink(missing_ok=True)
@@ -139,6 +152,17 @@ def identity_path(path: Path) -> Path:
 def origin_path(path: Path) -> Path:
     """Returns the file that marks a backup as the second copy of another one. Its ending hides it too."""
     return path.with_name(f"{path.name}.origin.notes")
+
+
+def size_path(path: Path) -> Path:
+    """Returns the file that has the size with which a backup was written. Its ending hides it too."""
+    return path.with_name(f"{path.name}.size.notes")
+
+
+def note_size(path: Path) -> None:
+    """Record the size of a new backup. Without that record, only an empty file is known to be cut off."""
+    with contextlib.suppress(OSError):
+        size_path(path).write_text(f"{path.stat().st_size}\n")
 
 
 def origins(paths: dict[str, Path]) -> dict[str, str]:

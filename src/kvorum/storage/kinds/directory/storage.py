@@ -497,7 +497,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
                 vmid=vmid,
                 ctime=ctime,
                 parent=f"{self.id}:{parent}" if parent else None,
-                **attributes.read(path, content),
+                **attributes.read(path, content, stat),
             )
         ]
 

@@ -2,10 +2,12 @@
 
 A backup consists of one *data snapshot* and one or more *records*. A record is a tiny snapshot that carries
 the backup's metadata in a tag. The first record says that the backup is complete, and that its data was read
-back as a check. Later records change the backup's notes, protect the backup, or mark it as removed.
+back as a check. Later records change the backup's notes, or protect the backup.
 
 Records are added instead of edited, because restic needs an exclusive lock to edit or forget a snapshot.
 Adding a snapshot works even while other nodes write their backups.
+
+No added snapshot hides a backup, because an intruder can add any snapshot on an append-only server.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -14,8 +16,8 @@ from __future__ import annotations
 
 import datetime
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -24,6 +26,8 @@ from kvorum.storage import prune
 from kvorum.storage.model import Verification
 
 _DATA_PREFIX, _RECORD_PREFIX = "kvorum-data=", "kvorum-record="
+_PART = "-part-"
+_REPAIRED = "repaired"
 
 
 class SnapshotRow(msgspec.Struct, frozen=True):
@@ -32,6 +36,8 @@ class SnapshotRow(msgspec.Struct, frozen=True):
     id: str
     time: datetime.datetime
     tags: tuple[str, ...] = ()
+    original: str = ""
+    """The id of the snapshot from which restic has made this one."""
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -56,6 +62,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     protected: bool | None = None
     verification: Verification | None = None
     removed: bool | None = None
+    """Kvorum 0.5 sets this before it forgets the data. The backup is listed as long as its data exists."""
     identity: str | None = None
     """The identity of the backup's VM (``storage.identities``)."""
 
@@ -75,6 +82,24 @@ class Backup:
     snapshot: SnapshotRow
     state: Record
     """The backup's current metadata: all its records merged."""
+    records: tuple[str, ...] = ()
+    """The snapshot ids of its records."""
+
+    @property
+    def is_repaired(self) -> bool:
+        """Whether restic has written the snapshot anew, without its lost data."""
+        return _REPAIRED in self.snapshot.tags
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A data snapshot with the pieces that a copy has got so far. The next attempt goes on from there."""
+
+    name: str
+    origin: str
+    """The mark of the storage from which the copy comes."""
+    number: int
+    snapshot: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,17 +109,40 @@ class Catalog:
     backups: tuple[Backup, ...] = ()
     """The complete backups, oldest first."""
     garbage: tuple[str, ...] = ()
-    """The ids of the data snapshots that are no longer needed.
+    """The ids of the snapshots that are no longer needed.
 
-    This is the data of removed backups. The data of an interrupted backup is included too, once its guest has
-    a newer complete backup.
+    The data of an interrupted backup is among them once its guest has a newer complete backup.
     """
-    obsolete_records: tuple[str, ...] = ()
-    """The snapshot ids of the removed backups' records.
+    parts: tuple[Part, ...] = ()
 
-    Run ``restic forget`` on ``garbage`` first, then on these records. In the opposite order, a removed backup
-    could reappear.
-    """
+    def without(self, removed: Collection[str]) -> Catalog:
+        """Returns the catalog in which the backups with these data snapshots are garbage, unless pinned."""
+        gone = [each for each in self.backups if each.snapshot.id in removed and not each.state.protected]
+        left = tuple(each for each in self.backups if each not in gone)
+        needed = {id for each in left for id in each.records}
+        ids = (id for each in gone for id in (each.snapshot.id, *each.records) if id not in needed)
+        return replace(self, backups=left, garbage=(*self.garbage, *dict.fromkeys(ids)))
+
+    def replaced(self, known: Collection[str]) -> list[str]:
+        """Returns the snapshots for which a repair has written new ones. ``known`` are older repairs."""
+        new = [each for each in self.backups if each.is_repaired and each.snapshot.id not in known]
+        originals = {each.snapshot.original for each in new}
+        return [each.snapshot.id for each in self.backups if each.snapshot.id in originals]
+
+    def last_part(self, name: str, origin: str) -> str:
+        """Returns the snapshot from which the copy of a backup can go on, or ""."""
+        own = (each for each in self.parts if (each.name, each.origin) == (name, origin))
+        return max(((each.number, each.snapshot) for each in own), default=(0, ""))[1]
+
+    def damage(self, vmid: int) -> list[str]:
+        """Returns ``Verification.damaged`` of what has turned up since a guest's newest backup began."""
+        own = [each for each in self.backups if each.vmid == vmid]
+        return [
+            found.damaged
+            for each in own
+            if (found := each.state.verification) is not None and found.damaged is not None
+            if each is own[-1] or found.time >= int(own[-1].snapshot.time.timestamp())
+        ]
 
     def named(self, name: str) -> Backup | None:
         """Returns the backup with this name."""
@@ -113,26 +161,44 @@ def data_tags(key: str, name: str) -> list[str]:
     return [name, _DATA_PREFIX + key]
 
 
+def part_tags(origin: str, number: int, name: str) -> list[str]:
+    """Returns the tags for the snapshot of a ``Part``. No record has its key."""
+    return data_tags(f"{origin}{_PART}{number}", name)
+
+
 def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
-    """Returns the backups among a repository's snapshots."""
+    """Returns the backups among a repository's snapshots. Of two with one name, the older gets a suffix."""
     records, all_decoded = _records(snapshots)
-    states = {key: _merged(key, backup_records) for key, backup_records in records.items()}
-    # If one node removes a backup while another protects it, the protection wins.
-    removed = {key for key, state in states.items() if state.removed and not state.protected}
-    backups: list[Backup] = []
-    garbage: list[str] = []
-    vmids_with_newer_backup: set[int] = set()
+    backups: dict[str, Backup] = {}
+    unfinished: list[tuple[SnapshotRow, str, str, int]] = []
     for snapshot in sorted(snapshots, key=lambda row: (row.time, row.id), reverse=True):
         if (data := _parse_data_tags(snapshot)) is None:
             continue
         key, name, vmid = data
-        if key in removed or (key not in states and vmid in vmids_with_newer_backup and all_decoded):
+        if key not in records:
+            unfinished.append((snapshot, key, name, vmid))
+            continue
+        name = f"{name}-{snapshot.id[:8]}" if name in backups else name
+        ids = tuple(id for id, _ in records[key])
+        state = _merged(key, records[key])
+        if _REPAIRED in snapshot.tags:
+            at, text = int(snapshot.time.timestamp()), "some of its pieces are lost"
+            lost = Verification(state="failed", time=at, text=text, damaged="")
+            state = msgspec.structs.replace(state, verification=lost)
+        backups[name] = Backup(name, vmid, snapshot, state, ids)
+    newest = {each.vmid: each.snapshot.time for each in reversed(backups.values())}
+    garbage, parts = list[str](), list[Part]()
+    for snapshot, key, name, vmid in unfinished:
+        origin, _, number = key.partition(_PART)
+        is_overtaken = vmid in newest and newest[vmid] > snapshot.time
+        if all_decoded and (is_overtaken or (number and name in backups)):
             garbage.append(snapshot.id)
-        elif key in states:
-            backups.append(Backup(name, vmid, snapshot, states[key]))
-            vmids_with_newer_backup.add(vmid)
-    obsolete_records = sorted(id for key in removed for id, _ in records[key])
-    return Catalog(tuple(reversed(backups)), tuple(garbage), tuple(obsolete_records))
+        elif number.isdecimal():
+            parts.append(Part(name, origin, int(number), snapshot.id))
+    used = {each.state.key for each in backups.values()}
+    for key in sorted(records.keys() - used):  # Kvorum 0.5 forgets the records of a removed backup last
+        garbage += [id for id, _ in records[key]] if any(each.removed for _, each in records[key]) else []
+    return Catalog(tuple(reversed(backups.values())), tuple(garbage), tuple(parts))
 
 
 def _records(snapshots: Iterable[SnapshotRow]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
@@ -155,10 +221,7 @@ def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
     state = Record(key=key)
     for _, record in sorted(records, key=lambda pair: (pair[1].number, pair[0])):
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
-        # A record with a higher number cancels an earlier removal. Its writer could still see the backup,
-        # so the removal had not taken effect.
-        removed = record.removed or (state.removed and record.number == state.number)
-        state = msgspec.structs.replace(state, **{**changes, "removed": removed})
+        state = msgspec.structs.replace(state, **changes)
     return state
 
 

@@ -7,6 +7,7 @@ is taken from the last read.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import math
 import threading
@@ -28,6 +29,8 @@ class CatalogReader:
 
     def __init__(self, repository: Repository) -> None:
         self.repository = repository
+        self.creating = asyncio.Lock()
+        """Held while the repository is created. A backup and a copy may both be its first."""
         self._lock = threading.Lock()
         self._read_started_at = -math.inf
         self._result: Catalog | StorageError | None = None

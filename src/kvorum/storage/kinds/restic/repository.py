@@ -3,6 +3,7 @@
 StorageError
 └── ResticError
     ├── RepositoryMissing   there is no repository at the address
+    ├── DataMissing         restic refuses to prune, because snapshots need data that is lost
     └── RepositoryLocked    another restic process has locked the repository
 """
 
@@ -25,6 +26,7 @@ from kvorum.core.programs import STDOUT, Ending, Process
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
+from kvorum.storage.kinds.restic import own_password
 
 DEADLINE_S = 120.0
 ENDING = Ending(signal.SIGINT, 10.0)
@@ -42,6 +44,10 @@ class ResticError(StorageError):
 
 class RepositoryMissing(ResticError):
     """There is no repository at the address."""
+
+
+class DataMissing(ResticError):
+    """Some snapshots need data that the repository has lost, so restic frees no space."""
 
 
 class RepositoryLocked(ResticError):
@@ -67,6 +73,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     storage: str
     address: str
     password: str
+    """Empty if the repository's folder has the password (``own_password``)."""
     username: str = ""
     server_password: str = ""
     folder: str
@@ -98,7 +105,11 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             **login,
             "LC_ALL": "C",
             "RESTIC_REPOSITORY": address,
-            "RESTIC_PASSWORD": self.password,
+            **(
+                {"RESTIC_PASSWORD": self.password}
+                if self.password
+                else {"RESTIC_PASSWORD_FILE": f"{self.address}/{own_password.FILE}"}
+            ),
             "RESTIC_CACHE_DIR": f"{self.folder}/cache",
         }
 
@@ -116,14 +127,15 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
 
-    async def follow(self, *arguments: str, log: Callable[[str], None]) -> None:
+    async def follow(self, *arguments: str, log: Callable[[str], None], cwd: Path | None = None) -> None:
         """Run a long restic command, and pass each output line to ``log``. Raises ``ResticError``.
 
         Cancelling the call stops restic.
         """
         env, last_lines = {**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"}, deque[str](maxlen=20)
         try:
-            async with Process(["restic", *arguments], env=env, stderr=STDOUT, ending=ENDING) as process:
+            command = [*(("env", f"--chdir={cwd}") if cwd else ()), "restic", *arguments]
+            async with Process(command, env=env, stderr=STDOUT, ending=ENDING) as process:
                 async for line in process.stdout:
                     if text := self._without_secrets(line.decode(errors="replace").strip()):
                         last_lines.append(text)
@@ -161,11 +173,18 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         prefix = f"storage '{self.storage}'"
         if "is already locked" in text:
             return RepositoryLocked(f"{prefix} is locked by another restic; try again when that has ended")
+        if "index is not complete" in text:
+            return DataMissing(
+                f"{prefix} frees no space while it has backups whose data is lost; delete those that fail "
+                "'pvesm test-backup', or wait until they expire"
+            )
         if "unable to start the sftp session" in cause:
             return ResticError(
                 f"{prefix}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
                 "work without a question"
             )
+        if own_password.FILE in text and not self.password:
+            return self.missing() if not Path(self.address, "config").exists() else self._lost_password()
         if "wrong password" in cause:
             return ResticError(f"{prefix}: the password does not open '{self.address}'; enter the right one")
         if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
@@ -178,6 +197,12 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             "mount its disk, or create this directory for a new one" if self.directory else "check its server"
         )
         return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
+
+    def _lost_password(self) -> ResticError:
+        return ResticError(
+            f"storage '{self.storage}': '{self.address}' lacks the file {own_password.FILE}; put the "
+            "repository's password there"
+        )
 
     def _without_secrets(self, text: str) -> str:
         return without_secrets(text, login_secrets(self.username, self.server_password))

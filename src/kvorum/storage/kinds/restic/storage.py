@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
@@ -11,7 +12,7 @@ from typing import Any, Self, TypeVar
 
 import msgspec
 
-from kvorum.core import clock
+from kvorum.core import clock, durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
 from kvorum.storage import prune
@@ -21,12 +22,15 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.host import backing, silence
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
+from kvorum.storage.kinds.restic import own_password
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
 from kvorum.storage.kinds.restic.reader import CatalogReader
+from kvorum.storage.kinds.restic.repair import can_salvage
 from kvorum.storage.kinds.restic.repository import (
     LOCK_RETRY_S,
     LOCK_WAIT_S,
+    DataMissing,
     Repository,
     RepositoryLocked,
     RepositoryMissing,
@@ -41,9 +45,14 @@ from kvorum.storage.model import (
     Verification,
     Volume,
 )
+from kvorum.storage.postponed import PostponedRemovals
 
 T = TypeVar("T")
 FORMAT = "restic"
+OWN_PASSWORD, APPEND_ONLY = "own-password", "append-only"
+SERVER_MAX_UNUSED = "40%"
+"""How much of a repository on a server may be unused. To free more, restic would download and send again
+several times as much as the guests have changed."""
 MAX_NOTES_BYTES = 8 << 10
 """The size limit for a backup's notes.
 
@@ -76,6 +85,16 @@ class ResticStorage(BackupStorage[Snapshot]):
             description="The user at a REST server, or the access key for S3.",
         ),
         replace(SHARED, only_if=StartsWith("repository", ("/",))),
+        Setting(
+            OWN_PASSWORD, bool, fixed=True, label="Password in the folder", advanced=True,
+            only_if=StartsWith("repository", ("/",)),
+            description="Keep a random password in the repository's folder, for root only. Its disk alone "
+            "then restores the guests, also for a thief.",
+        ),
+        Setting(
+            APPEND_ONLY, bool, label="Append-only server", advanced=True,
+            description="The server refuses to delete anything. So the cluster never prunes there.",
+        ),
         PRUNE_BACKUPS,
     )  # fmt: skip
     secrets = (
@@ -94,6 +113,10 @@ class ResticStorage(BackupStorage[Snapshot]):
     encrypted = True
 
     @classmethod
+    def takes_password(cls, entry: StorageEntry) -> bool:
+        return not entry.flag(OWN_PASSWORD)
+
+    @classmethod
     def is_on_server(cls, entry: StorageEntry) -> bool:
         return not entry.options.get("repository", "/").startswith("/")
 
@@ -109,6 +132,8 @@ class ResticStorage(BackupStorage[Snapshot]):
             return invalid
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
+        if entry.flag(OWN_PASSWORD) and not address.startswith("/"):
+            return InvalidSetting(OWN_PASSWORD, f"'{address}' is on a server", "1 only for a directory")
         if address.startswith("s3:") and not entry.options.get("username"):
             return InvalidSetting("username", "it is missing", "the access key for the bucket")
         return super().find_invalid_setting(entry)
@@ -119,18 +144,19 @@ class ResticStorage(BackupStorage[Snapshot]):
         reader = resources.cache.get(entry.id)
         if not isinstance(reader, CatalogReader) or reader.repository != repository:
             reader = resources.cache[entry.id] = CatalogReader(repository)
-        return cls(entry, reader)
+        return cls(entry, reader, resources.postponed)
 
     @classmethod
     async def try_secrets(
         cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
     ) -> None:
         """Check that new passwords open the repository. With ``is_new``, create a missing repository."""
-        await cls(entry, CatalogReader(_repository(entry, resources, secrets))).connect(create=is_new)
+        reader = CatalogReader(_repository(entry, resources, secrets))
+        await cls(entry, reader, resources.postponed).connect(create=is_new)
 
-    def __init__(self, entry: StorageEntry, reader: CatalogReader) -> None:
+    def __init__(self, entry: StorageEntry, reader: CatalogReader, postponed: PostponedRemovals) -> None:
         super().__init__(entry)
-        self._reader = reader
+        self._reader, self._postponed = reader, postponed
         self.repository = reader.repository
 
     @property
@@ -148,10 +174,19 @@ class ResticStorage(BackupStorage[Snapshot]):
         except RepositoryMissing:
             if not create:
                 raise
+            if not self.repository.password:
+                await self._prepare_folder(Path(self.repository.address))
             await asyncio.to_thread(run, "init")
 
+    async def _prepare_folder(self, folder: Path) -> None:
+        try:
+            await asyncio.to_thread(own_password.prepare, folder)
+        except OSError as error:
+            raise StorageError(f"storage '{self.id}': can't create '{folder}': {error.strerror}") from None
+
     async def activate(self) -> None:
-        await self.catalog()
+        if not await asyncio.to_thread(self._is_empty):
+            await self.catalog()
 
     async def catalog(self, *, create: bool = False) -> Catalog:
         """Returns the catalog of the backups in the repository. Raises ``StorageError``.
@@ -159,26 +194,30 @@ class ResticStorage(BackupStorage[Snapshot]):
         ``create`` initializes a missing repository. A local repository needs an existing, empty directory.
         """
         try:
-            return await asyncio.to_thread(self._reader.read)
+            return (await asyncio.to_thread(self._reader.read)).without(self._postponed.ids())
         except RepositoryMissing:
             # Never create a missing directory: its disk is probably not mounted.
             if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
                 raise
-        await self.connect(create=True)
+        async with self._reader.creating:
+            await self.connect(create=True)
         return await self.catalog()
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if (content and "backup" not in content) or self._is_empty():
             return []
         self._reader.check()  # fail at once if the server is known not to answer
-        backups = {
-            backup.name: backup for backup in self._reader.read().backups if vmid in (None, backup.vmid)
-        }
-        return [self._volume(backups[name]) for name in sorted(backups)]
+        backups = self._reader.read().without(self._postponed.ids()).backups
+        own = (backup for backup in backups if vmid in (None, backup.vmid))
+        return [self._volume(backup) for backup in sorted(own, key=lambda backup: backup.name)]
 
     def devices_blocking(self, content: str) -> set[str]:
         address = self.entry.options.get("repository", "")
-        return backing.of_folder(Path(address)) if address.startswith("/") else set()
+        return backing.of_folder(self._folder_or_parent(Path(address))) if address.startswith("/") else set()
+
+    def _folder_or_parent(self, folder: Path) -> Path:
+        """Returns the folder that tells where a repository is, or will be created. This call blocks."""
+        return folder.parent if not folder.exists() and self._is_empty() else folder
 
     def status_blocking(self) -> StorageStatus:
         if not self._is_empty():
@@ -186,7 +225,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         if (directory := self.repository.directory) is None:
             return StorageStatus(total=0, used=0, avail=0)  # restic can't ask a server for its space
         try:
-            return StorageStatus.of(directory)
+            return StorageStatus.of(self._folder_or_parent(directory))
         except FileNotFoundError:
             raise self.repository.missing() from None
 
@@ -236,38 +275,88 @@ class ResticStorage(BackupStorage[Snapshot]):
             _change_record(await self._backup(volume), verification=verification), LOCK_WAIT_S
         )
 
+    @property
+    def keeps_all(self) -> bool:
+        return self.entry.flag(APPEND_ONLY)
+
     async def free(self, volume: VolumeId) -> bool:
-        if (backup := (await self.catalog()).named(volume.name)) is None:
+        catalog = await self.catalog()
+        if (backup := catalog.named(volume.name)) is None:
             return False
         if backup.state.protected:
             raise self._protected(volume)
-        await self._add_record(_change_record(backup, removed=True), LOCK_WAIT_S)
+        if self.keeps_all:
+            raise StorageError(f"storage '{self.id}' is append-only; remove '{volume}' on its server")
+        try:
+            await self.forget(catalog.without([backup.snapshot.id]).garbage)
+        except RepositoryLocked:
+            await self._postponed.change(add=[backup.snapshot.id])
         return True
 
+    async def forget(self, snapshots: Sequence[str]) -> None:
+        """Remove snapshots, whose space the next ``reclaim`` on this node frees. Raises ``StorageError``."""
+        with contextlib.suppress(OSError):  # then a later removal frees the space
+            await durable.in_thread(durable.write, self._needs_pruning, b"")
+        try:
+            await self.run_locked("forget", *snapshots)
+        except RepositoryLocked:
+            raise
+        except StorageError:
+            await self._postponed.change(drop=snapshots)  # what the server keeps is listed again
+            raise
+        await self._postponed.change(drop=snapshots)
+
+    @property
+    def _needs_pruning(self) -> Path:
+        return Path(self.repository.folder, "unpruned", self.id)
+
     async def reclaim(self, log: Callable[[str], None], *, storage_is_full: bool = False) -> None:
-        catalog = await self.catalog()
-        if not (catalog.garbage or catalog.obsolete_records or storage_is_full):
+        if self.keeps_all or await asyncio.to_thread(self._is_empty):
+            return
+        garbage = (await self.catalog()).garbage
+        if not (garbage or storage_is_full or await asyncio.to_thread(self._needs_pruning.exists)):
             return
         try:
-            if catalog.garbage:
-                await self.run_locked("forget", *catalog.garbage)
+            if garbage:
+                await self.forget(garbage)
             else:
                 await asyncio.to_thread(self.repository.remove_stale_locks)
             log(f"freeing unused space on storage '{self.id}'")
             # Repacking partly used files needs free space, so skip it if the storage is full.
-            limit = ("--max-repack-size", "0") if storage_is_full else ()
-            await self.run_with_watchdog(self.repository.follow("prune", *limit, log=log))
-            # Forget the records of removed backups last. If the prune fails, they remain, and the next call
-            # prunes again.
-            if catalog.obsolete_records:
-                await self.run_locked("forget", *catalog.obsolete_records)
+            limits = ["--max-repack-size", "0"] if storage_is_full else []
+            limits += [] if self.repository.directory else ["--max-unused", SERVER_MAX_UNUSED]
+            try:
+                await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
+            except DataMissing:
+                if not await self._give_up_lost_data(log):
+                    raise
+                await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
+            with contextlib.suppress(OSError):
+                await durable.in_thread(durable.remove, self._needs_pruning)
         except RepositoryLocked:
             log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
 
+    async def _give_up_lost_data(self, log: Callable[[str], None]) -> bool:
+        """Rewrite the backups that lack data as damaged ones. Returns whether this restic can do that."""
+        if not await can_salvage(self.repository):
+            return False
+        before = {each.snapshot.id for each in (await self.catalog()).backups if each.is_repaired}
+        await self.run_with_watchdog(self.repository.follow("repair", "snapshots", log=log))
+        catalog = await self.catalog()
+        if old := [*catalog.replaced(before), *catalog.garbage]:
+            await self.forget(old)
+        return True
+
     def _is_empty(self) -> bool:
         """Returns whether the repository's address is the path of an empty directory. This call blocks."""
+        if (directory := self.repository.directory) is None:
+            return False
         try:
-            return self.repository.directory is not None and not any(self.repository.directory.iterdir())
+            return (
+                not any(directory.iterdir())
+                if self.repository.password
+                else own_password.is_unused(directory)
+            )
         except OSError:
             return False
 
@@ -343,7 +432,9 @@ def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapp
         name: new_secrets.get(name) or resources.password(entry.id, name)
         for name in (secret.key for secret in ResticStorage.secrets)
     }
-    if not secrets["password"]:
+    if not ResticStorage.takes_password(entry):
+        secrets["password"] = ""
+    elif not secrets["password"]:
         raise StorageError(f"storage '{entry.id}' has no password; run 'pvesm set {entry.id} --password'")
     return Repository(
         storage=entry.id,

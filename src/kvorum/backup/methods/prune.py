@@ -5,19 +5,23 @@ The retention rules come from the request, or else from the storage's settings.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.backup.places import retention
+from kvorum.backup.places.model import Copy, Place
+from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.places.retention import Side
 from kvorum.core.errors import ParameterError
-from kvorum.core.ids import VolumeId
 from kvorum.interface import (
     Command,
     Context,
     LoggedIn,
     NodeName,
     Parameters,
+    Privilege,
     StorageName,
     TaskLog,
     Vmid,
@@ -27,12 +31,10 @@ from kvorum.interface import (
 )
 from kvorum.storage import prune, rights
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.methods.models import AUDIT
-from kvorum.storage.prune import Backup
-from kvorum.storage.roles.backups import reclaim
 from kvorum.storage.storages import Storages
 
 _PATH = "/nodes/{node}/storage/{storage}/prunebackups"
+_AUDIT = Privilege("/storage/{storage}", "Datastore.Audit", "Datastore.AllocateSpace", any_of=True)
 
 
 class PruneParameters(Parameters):
@@ -62,20 +64,19 @@ class PruneRow(TypedDict):
     vmid: NotRequired[int]
 
 
-@method("GET", _PATH, permission=AUDIT, where=Where.NODE, protected=True)
+@method("GET", _PATH, permission=_AUDIT, where=Where.NODE, protected=True)
 async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
     """List a storage's backups, and mark which of them the retention rules would remove.
     Nothing is removed, and the marks can change when backups are added or removed.
     """
-    backups = await _marked_backups(ctx, p, _rules(ctx, p), "VM.Audit", rights.BACKUP)
-    return list(map(_row, backups))
+    return [row for row, _ in await _marked(ctx, p, _rules(ctx, p), "VM.Audit", rights.BACKUP)]
 
 
 @method("DELETE", _PATH, permission=LoggedIn(), where=Where.NODE, protected=True, task=True,
         commands=(Command("pvesm prune-backups", "storage"),))  # fmt: skip
 async def remove(ctx: Context, p: PruneParameters) -> Work:
     """Remove the backups on a storage that the retention rules don't keep.
-    Protected and renamed backups are always kept.
+    Renamed backups are always kept, and so are those that are protected here or in another place.
     """
     acl_path = f"/storage/{p.storage}"
     may_prune_guest = p.vmid is not None and ctx.allowed(acl_path, "Datastore.AllocateSpace") and ctx.allowed(
@@ -84,23 +85,23 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     if not may_prune_guest:
         ctx.require(acl_path, "Datastore.Allocate")
     rules = _rules(ctx, p)
-    kind, readers = ctx.service(Storages).get(p.storage), ctx.service(Storages).volumes.backup_readers
+    ctx.service(Storages).get(p.storage)
+    pruner = ctx.service(Pruner)
 
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
-        for backup in await _marked_backups(ctx, p, rules, rights.BACKUP):
-            if backup.mark == "remove" and readers.node_of(VolumeId.parse(backup.volid)):
-                log.line(f"{'keep':<9} {backup.volid} (its files are being read)")
+        for row, copy in await _marked(ctx, p, rules, rights.BACKUP):
+            if copy is not None and pruner.is_being_read(copy):
+                log.line(f"{'keep':<9} {row['volid']} (its files are being read)")
                 continue
-            log.line(f"{backup.mark:<9} {backup.volid}")
-            if backup.mark != "remove":
-                continue
+            log.line(f"{row['mark']:<9} {row['volid']}")
             try:
-                await ctx.service(Storages).volumes.remove(VolumeId.parse(backup.volid))
+                if copy is not None:
+                    await pruner.remove(copy)
             except StorageError as error:
-                log.warn(f"could not remove '{backup.volid}': {error}")
-        await reclaim(kind, log.line)
+                log.warn(f"could not remove '{row['volid']}': {error}")
+        await pruner.reclaim(Place(p.storage, ctx.store.node), log)
 
     return Work("prunebackups", p.storage, run)
 
@@ -122,21 +123,29 @@ def _rules(ctx: Context, p: PruneParameters) -> Mapping[str, int]:
         raise StorageConfigError(f"storage.cfg: storage '{p.storage}': prune-backups: {error}") from None
 
 
-async def _marked_backups(
+async def _marked(
     ctx: Context, p: PruneParameters, rules: Mapping[str, int], *privileges: str
-) -> Iterable[Backup]:
-    """Returns the marked backups of the VMs on which the caller has one of the ``privileges``."""
+) -> list[tuple[PruneRow, Copy | None]]:
+    """Returns a row for each backup on which the caller has one of the ``privileges``, newest first.
+
+    A row has its copy if that expires.
+    """
     volumes = await ctx.service(Storages).content(p.storage, content=("backup",))
     volumes = [volume for volume in volumes if any(rights.may_use(ctx, volume, one) for one in privileges)]
-    return [
-        backup
-        for backup in prune.mark_backups(volumes, rules)
-        if p.type in (None, backup.type) and p.vmid in (None, backup.vmid)
-    ]
-
-
-def _row(backup: Backup) -> PruneRow:
-    row = PruneRow(volid=backup.volid, ctime=backup.ctime, type=backup.type, mark=backup.mark)
-    if backup.vmid is not None:
-        row["vmid"] = backup.vmid
-    return row
+    copies = {
+        each.name: each for each in ctx.service(Pruner).copies(Place(p.storage, ctx.store.node), volumes)
+    }
+    expired = {each.name: each for each in retention.expired([Side(list(copies.values()), rules)])}
+    rows = []
+    for volume in volumes:
+        row = PruneRow(volid=volume.volid, ctime=volume.ctime, type="unknown", mark="renamed")
+        if volume.vmid is not None:
+            row["vmid"] = volume.vmid
+        if (parsed := prune.parse_backup_name(volume.volid)) is not None:
+            row["type"], row["vmid"], row["ctime"] = parsed[0], parsed[1], int(parsed[2].timestamp())
+            unpinned = "remove" if volume.volid in expired else "keep"
+            row["mark"] = "protected" if copies[volume.volid].is_pinned else unpinned
+        if p.type in (None, row["type"]) and p.vmid in (None, row.get("vmid")):
+            rows.append(row)
+    rows.sort(key=lambda row: (row["type"], row.get("vmid", 0), -row["ctime"], row["volid"]))
+    return [(row, expired.get(row["volid"])) for row in rows]

@@ -1,0 +1,61 @@
+"""Finds the jobs whose retention removes backups that another job keeps. Does no I/O."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from kvorum.storage import prune
+
+
+class Keeper(NamedTuple):
+    """What one job backs up, and what it keeps where."""
+
+    id: str
+    vmids: Collection[int]
+    first: str
+    """The storage on which it prunes all its guests' backups. Elsewhere it prunes the copies from there."""
+    rules: Mapping[str, Mapping[str, int]]
+    """Its rules on each of its storages. Without rules, it keeps all."""
+
+
+def keeper(id: str, vmids: Collection[int], options: Mapping[str, object], own: Mapping[str, str]) -> Keeper:
+    """``options`` are a job's with the defaults, and ``own`` has each storage's own rules."""
+    first = str(options.get("storage", ""))
+    text = str(options.get("prune-backups", ""))
+    texts = {first: text}
+    if second := str(options.get("second-storage", "")):
+        texts.setdefault(second, str(options.get("second-prune-backups", text)))
+    if offsite := str(options.get("offsite-storage", "")):
+        texts.setdefault(offsite, own.get(offsite, ""))
+    removes = str(options.get("remove", "1")) not in ("0", "False")
+    return Keeper(id, vmids, first, {name: _counts(each) if removes else {} for name, each in texts.items()})
+
+
+def _counts(text: str) -> dict[str, int]:
+    with contextlib.suppress(ValueError):  # such a job does not run
+        return {rule: count for rule, count in prune.parse(text).items() if count and rule != "keep-all"}
+    return {}
+
+
+def warnings(job: Keeper, others: Iterable[Keeper]) -> Iterator[str]:
+    """Yields a sentence for each storage on which ``job`` and another one remove each other's backups."""
+    for other in others:
+        if not (common := sorted({*job.vmids} & {*other.vmids})):
+            continue
+        guests = ", ".join(map(str, common[:5])) + " and more" * (len(common) > 5)
+        for storage in sorted(job.rules.keys() & other.rules.keys()):
+            for pruning, losing in ((job, other), (other, job)):
+                if _removes(pruning, losing, storage):
+                    yield (
+                        f"job '{pruning.id}' will remove backups that job '{losing.id}' keeps on storage "
+                        f"'{storage}' (guests {guests}); give both the same retention, or different storages"
+                    )
+
+
+def _removes(pruning: Keeper, losing: Keeper, storage: str) -> bool:
+    rules, wanted = pruning.rules[storage], losing.rules[storage]
+    if not rules or pruning.first not in (storage, losing.first):
+        return False
+    return not wanted or any(rules.get(rule, 0) < count for rule, count in wanted.items())

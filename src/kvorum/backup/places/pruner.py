@@ -1,0 +1,175 @@
+"""Lists and removes backups in their places, on this node and on others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+from collections.abc import Collection, Iterable, Mapping
+
+import msgspec
+
+from kvorum.backup.places import origins, retention
+from kvorum.backup.places.model import Copy, Place, copies_of
+from kvorum.backup.places.retention import Side
+from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import BACKUP_PLACES, SECOND_COPIES
+from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import detail
+from kvorum.interface import Peers, TaskLog
+from kvorum.storage import StorageError, Storages, Volume, pins, prune
+from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.identities import ORIGINAL
+from kvorum.storage.roles.backups import Backups, reclaim
+from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
+
+PATH = "/kvorum/nodes/{node}/backup-copies"
+ANSWER_S = 60.0
+
+
+def ready_nodes(store: Store) -> set[str]:
+    """Returns the nodes that can take, list and remove copies now."""
+    versions = node_versions(store)
+    return {store.node, *(node for node in store.membership.online if versions.has(node, SECOND_COPIES))}
+
+
+class Pruner:
+    """Applies retention rules. The methods raise ``KvorumError``."""
+
+    def __init__(self, store: Store, storages: Storages, peers: Peers) -> None:
+        self._store, self._storages, self._peers = store, storages, peers
+
+    def copies(self, place: Place, volumes: Iterable[Volume]) -> list[Copy]:
+        """Returns the copies among a place's volumes, with the pins of all places."""
+        return copies_of(place, volumes, pins.pinned(self._store, self._storages.config().entries))
+
+    async def listed(self, place: Place, vmid: int, first: str) -> list[Volume]:
+        """Returns a guest's backups in a place. On a storage other than ``first``, only its copies."""
+        if place.node != self._store.node:
+            answer = await self._call(place, "GET", {"storage": place.storage, "vmid": vmid, "first": first})
+            return msgspec.convert(answer, list[Volume], strict=False)
+        volumes = await self._storages.content(place.storage, vmid, ("backup",))
+        if place.storage == first:
+            return volumes
+        return await origins.copies_from(first, self._storages.get(place.storage), volumes)
+
+    def is_being_read(self, copy: Copy) -> bool:
+        """Returns whether a copy must stay for now."""
+        readers = self._storages.volumes.backup_readers
+        return bool(readers.node_of(VolumeId.parse(copy.name), copy.place.node))
+
+    async def remove(self, copy: Copy) -> None:
+        """Remove a copy. ``reclaim`` frees its space."""
+        if copy.place.node == self._store.node:
+            await self._storages.volumes.remove(VolumeId.parse(copy.name))
+        else:
+            await self._call(copy.place, "DELETE", {"volume": copy.name})
+
+    async def reclaim(self, place: Place, log: TaskLog) -> None:
+        """Free the space of the removed backups. Another node does that in a task of its own."""
+        entry = self._storages.config().get(place.storage)
+        if place.node == self._store.node:
+            await reclaim(self._storages.get(place.storage), log.line)
+        elif issubclass(entry.kind, BackupStorage) and node_versions(self._store).has(
+            place.node, BACKUP_PLACES
+        ):
+            await self._call(place, "POST", {"storage": place.storage}, "/reclaim")
+
+    async def prune_guest(
+        self, subject: tuple[str, int, str], options: BackupOptions, log: TaskLog, *, beforehand: bool = False
+    ) -> None:
+        """Apply a job's retention to one guest in all places that answer. ``subject`` is its series.
+
+        ``beforehand`` says that the run has not written its backup yet. A later run prunes a place that does
+        not answer, so only the first place causes an error.
+        """
+        first = Place(options.storage, self._store.node)
+        scopes = self._scopes(first, options)
+        if not any(rules for _, rules in scopes):
+            return
+        if options.rules:
+            rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
+            log.line(detail(f"prune older backups with retention: {rules}"))
+        found = await asyncio.gather(*(self._of_guest(places, subject, first) for places, _ in scopes))
+        sides = [Side(copies, rules) for copies, (_, rules) in zip(found, scopes, strict=True)]
+        coming, removed = datetime.datetime.now() if beforehand else None, 0
+        for copy in retention.expired(sides, keeps_tested=options.keeps_tested, coming=coming):
+            where = f" on {copy.place.node}" * (copy.place.node != first.node)
+            if self.is_being_read(copy):
+                log.line(f"keeping backup '{copy.name}'{where} for now, because its files are being read")
+                continue
+            log.line(f"removing backup '{copy.name}'{where}")
+            try:
+                await self.remove(copy)
+                removed += 1
+            except KvorumError as error:
+                if beforehand:
+                    log.warn(f"an older backup was not pruned: {error}")
+                elif len(scopes) > 1:
+                    log.warn(f"the new backup is good, but an older one was not pruned: {error}")
+                else:
+                    message = f"the new backup is good, but the older ones were not pruned: {error}"
+                    raise StorageError(message).with_cause(error.cause) from error
+        log.line(detail(f"pruned {removed} backup(s) not covered by keep-retention policy"))
+
+    def rules_in(self, storage: str, options: BackupOptions) -> Mapping[str, int]:
+        """Returns the rules that a job applies on one of its storages."""
+        if not options.removes:
+            return {}
+        with contextlib.suppress(KvorumError, ValueError):  # an unusable storage is not pruned
+            entry = self._storages.config().get(storage)
+            if isinstance(kind := self._storages.open(entry), Backups) and kind.keeps_all:
+                return {}
+            if options.offsite is not None and storage == options.offsite.storage:
+                rules = prune.parse(entry.options.get("prune-backups", ""))
+                return {} if rules.get("keep-all") else rules
+            has_own = options.second_rules is not None and storage != options.storage
+            return options.second_rules or {} if has_own else options.rules
+        return {}
+
+    def _scopes(self, first: Place, options: BackupOptions) -> list[tuple[set[Place], Mapping[str, int]]]:
+        """Returns the places and the rules of each side."""
+        second, offsite = options.second, options.offsite
+        sides = [{first}]
+        if second is not None and second.storage == first.storage:
+            sides.append(self._places(first.storage, on_all_nodes=True) - {first})
+        elif second is not None:
+            sides = [self._places(each, bool(second.node)) for each in (first.storage, second.storage)]
+            sides[0].add(first)
+        if offsite is not None:
+            sides.append(self._places(offsite.storage, on_all_nodes=False))
+        storages = [first.storage, *(each.storage for each in (second, offsite) if each is not None)]
+        return [(places, self.rules_in(name, options)) for places, name in zip(sides, storages, strict=True)]
+
+    def _places(self, storage: str, on_all_nodes: bool) -> set[Place]:
+        """A local folder counts on all nodes, and a local repository only with ``on_all_nodes``."""
+        places = set()
+        for entry in (each for each in self._storages.config().entries if each.id == storage):
+            is_spread = not entry.shared and (on_all_nodes or not issubclass(entry.kind, BackupStorage))
+            nodes = ready_nodes(self._store) if is_spread else {self._store.node}
+            places |= {Place(storage, node) for node in nodes if entry.available_on(node)}
+        return places
+
+    async def _of_guest(
+        self, places: Collection[Place], subject: tuple[str, int, str], first: Place
+    ) -> list[Copy]:
+        type, vmid, identity = subject
+
+        async def in_one(place: Place) -> list[Copy]:
+            try:
+                copies = self.copies(place, await self.listed(place, vmid, first.storage))
+            except KvorumError:
+                if place == first:
+                    raise
+                return []
+            return [each for each in copies if each.backup.series == (type, vmid, identity or ORIGINAL)]
+
+        return [each for part in await asyncio.gather(*map(in_one, sorted(places))) for each in part]
+
+    async def _call(
+        self, place: Place, verb: str, parameters: Mapping[str, object], below: str = ""
+    ) -> object:
+        path = PATH.format(node=place.node) + below
+        return await self._peers.call(place.node, verb, path, parameters, timeout=ANSWER_S)
