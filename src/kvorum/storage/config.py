@@ -41,7 +41,7 @@ KEYS = frozenset({
     "portal", "preallocation", "prune-backups", "repository", "saferemove", "saferemove-stepsize",
     "saferemove_throughput", "server", "share", "shared", "skip-cert-verification", "smbversion",
     "snapshot-as-volume-chain", "sparse", "subdir", "tagged_only", "target", "thinpool", "username",
-    "vgname", "zfs-base-path",
+    "vgname", "zfs-base-path", "append-only", "own-password", "restrict-deletion",
 })  # fmt: skip
 """The names of all known storage settings, including those of unsupported storage types.
 

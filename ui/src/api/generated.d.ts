@@ -4363,6 +4363,7 @@ export interface Answers {
       is_mountpoint?: string;
       "content-dirs"?: string;
       "prune-backups"?: string;
+      "restrict-deletion"?: 0 | 1;
       maxfiles?: number | string;
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;
@@ -4435,6 +4436,7 @@ export interface Answers {
       is_mountpoint?: string;
       "content-dirs"?: string;
       "prune-backups"?: string;
+      "restrict-deletion"?: 0 | 1;
       maxfiles?: number | string;
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;

@@ -55,6 +55,7 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
+from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password, replace_passwords
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
@@ -485,7 +486,7 @@ def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
     """Refuse a setting that an older node does not know, because that node could not use the storage."""
     if "discard" in options:
         check_peers(ctx.store, "A storage's setting 'discard'")
-    for key in sorted(options.keys() & {"own-password", "append-only"}):
+    for key in sorted(options.keys() & {"own-password", "append-only", RESTRICT_DELETION.key}):
         if message := node_versions(ctx.store).too_old_message(f"A storage's setting '{key}'", "0.6"):
             raise ParameterError({key: message})
 

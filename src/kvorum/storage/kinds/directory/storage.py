@@ -42,6 +42,7 @@ from kvorum.storage.kinds.directory import attributes, copied_snapshots
 from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.model import (
     DISCARD,
+    RESTRICT_DELETION,
     Capabilities,
     InvalidSetting,
     Setting,
@@ -101,6 +102,7 @@ FOLDER_SETTINGS = (
         description="Other folders for the types of content.",
     ),
     PRUNE_BACKUPS,
+    RESTRICT_DELETION,
     Setting("maxfiles", int, ignored="write 'prune-backups keep-last=N' instead"),
     MAX_PROTECTED_BACKUPS,
 )  # fmt: skip

@@ -9,7 +9,7 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.directory.storage import MAX_PROTECTED_BACKUPS, PRUNE_BACKUPS
 from kvorum.storage.kinds.network.settings import SERVER, host, server_error
 from kvorum.storage.kinds.pbs.server import ANSWER_DEADLINE_S, PORT, Server
-from kvorum.storage.model import InvalidSetting, Scan, Secret, Setting
+from kvorum.storage.model import RESTRICT_DELETION, InvalidSetting, Scan, Secret, Setting
 
 KEY, MASTER_KEY = "encryption-key", "master-pubkey"
 _LOGIN = ("server", "port", "username", "password", "fingerprint")
@@ -44,6 +44,7 @@ SETTINGS = (
         description="The port of the backup server.",
     ),
     PRUNE_BACKUPS,
+    RESTRICT_DELETION,
     MAX_PROTECTED_BACKUPS,
     Setting("shared", bool),  # is accepted, but a storage on a server is always shared
 )  # fmt: skip

@@ -37,6 +37,7 @@ from kvorum.storage.kinds.restic.repository import (
     Snapshot,
 )
 from kvorum.storage.model import (
+    RESTRICT_DELETION,
     InvalidSetting,
     Secret,
     Setting,
@@ -96,6 +97,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             description="The server refuses to delete anything. So the cluster never prunes there.",
         ),
         PRUNE_BACKUPS,
+        RESTRICT_DELETION,
     )  # fmt: skip
     secrets = (
         Secret(
