@@ -459,8 +459,10 @@ def consoles(base: Base) -> None:
 
 @component("protection.setup")
 def protect(base: Base) -> None:
+    from kvorum.protection.setup.compression import Compression
     from kvorum.protection.setup.steps import Steps
 
+    base.services.add(Compression, Compression(base.storages))
     base.services.add(Steps, Steps(base.services.get(Router), base.services.get(Caller)))
 
 

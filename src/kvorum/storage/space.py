@@ -78,10 +78,10 @@ def shortage(
     reserve = reserves * reserve_bytes(status) // (4 if replaces else 1)
     if not status.total or needed_bytes + promised_bytes + reserve <= status.avail:
         return ""
-    has = f"storage '{storage}' on node '{node}' has {_size(status.avail)} free"
-    needs = f", but {_size(needed_bytes)} are needed" if needed_bytes else ""
-    others = f", other tasks still need {_size(promised_bytes)}" if promised_bytes else ""
-    stays = f", and {_size(reserve)} must stay free" if reserve else ""
+    has = f"storage '{storage}' on node '{node}' has {size_text(status.avail)} free"
+    needs = f", but {size_text(needed_bytes)} are needed" if needed_bytes else ""
+    others = f", other tasks still need {size_text(promised_bytes)}" if promised_bytes else ""
+    stays = f", and {size_text(reserve)} must stay free" if reserve else ""
     return f"{has}{needs}{others}{stays}"
 
 
@@ -238,7 +238,8 @@ def _replacing(needs: Iterable[Need]) -> set[str]:
     return {need.storage for need in needs if need.replaces}
 
 
-def _size(size_bytes: int) -> str:
+def size_text(size_bytes: int) -> str:
+    """Returns a size as messages about space show it."""
     return (
         f"{size_bytes / (1 << 30):.1f} GiB" if size_bytes >= 1 << 30 else f"{size_bytes / (1 << 20):.1f} MiB"
     )

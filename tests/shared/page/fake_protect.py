@@ -18,8 +18,10 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code, Findings, Node, Verdict, Way, local_disks
 from kvorum.interface import plain
 from kvorum.placement.guest import needs_of
-from kvorum.protection.setup.model import PARTS, RETENTION, Backup, Choices, Plan, Step
-from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
+from kvorum.protection.setup.budget import Room
+from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage, Surveyed
+from kvorum.protection.setup.model import PARTS, Backup, Choices, Plan, Step
+from kvorum.protection.setup.plan import plan
 from kvorum.protection.setup.planning import findings_of
 from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
@@ -46,7 +48,7 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
         for row in world.volumes
         if (row["content"], row.get("vmid")) == ("backup", vmid)
     ]
-    space = StorageStatus(total=100 * GIB, used=40 * GIB, avail=60 * GIB)
+    disk_bytes = {str(disk.volume): 8 * GIB for _, disk in drives}
     return GuestFacts(
         config, node, local_disks(config, {"shared"}),
         jobs=[Job(row["id"], vmid, row["target"], node, None, bool(row.get("disable"))) for row in rows],
@@ -57,8 +59,8 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
         ha_state=world.ha.resources.get(f"{type.prefix}:{vmid}", {}).get("state"),
         leaves_majority=2 * len(world.online - {node}) > len(world.votes),
         backup_job=next((job for job in cluster.backup_jobs if job.options.get("vmid") == str(vmid)), None),
-        storages=[Storage("local", is_shared=False, nodes=(node, *others))],
-        surveyed=Surveyed(guest["status"] == "running", 8 * GIB, space, "", backups),
+        storages=[Storage("local", is_shared=False, nodes=(node, *others), repository="/vz/dump/restic")],
+        surveyed=Surveyed(guest["status"] == "running", 8 * GIB, 4 * GIB, "", backups, disk_bytes=disk_bytes),
         findings=findings_of(fake_verdicts.rows(world, [vmid])[0]),
     )  # fmt: skip
 
@@ -68,16 +70,18 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         f"vzdump: {id}\n" + "".join(f"\t{key} {value}\n" for key, value in job.items()) + "\n"
         for id, job in world.backup_jobs.items()
     )
+    room = Room(StorageStatus(total=100 * GIB, used=40 * GIB, avail=60 * GIB))
     cluster = ClusterFacts(
         {node: 64 + (node == "pve3") for node in world.online},
         Counter(row["target"] for row in world.replication), sorted(world.online - world.ha.agents),
         parse(text), lambda path, privilege: fake_rights.may(world.granted, path, privilege), time.time(),
-        qcow2_storages=frozenset({"local"}),
+        qcow2_storages=frozenset({"local"}), rooms={(node, "local"): room for node in world.online},
     )  # fmt: skip
     choices = Choices(
         {part: form[part] == "1" for part in PARTS if part in form}, form.get("target", ""),
         {"schedule": form.get("replica-schedule", "*/5"), "mode": form.get("mode", "async")},
-        prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", RETENTION),
+        prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", ""),
+        is_incremental=form.get("incremental") == "1",
         prune_existing={"0": False, "1": True}.get(form.get("prune-existing", "")),
     )  # fmt: skip
     return plan([_guest(world, int(vmid), cluster) for vmid in form["vms"].split(",")], cluster, choices)

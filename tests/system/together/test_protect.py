@@ -8,6 +8,7 @@ from typing import Any
 import plain_containers
 import pytest
 from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
+from small_storage import Target
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.cli.arguments import Presentation
@@ -61,9 +62,9 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     await nodes.run("POST", f"{nodes.vm(100)}/status/start")
     plan = await nodes.call("GET", PATH, {"vms": 100})
     (space,) = plan["space"]
-    assert (space["storage"], space["backups"], space["fits"]) == ("shared", 11, 1)
-    assert 12 * 7 * MIB <= space["need"] < 12 * 8 * MIB < space["free"]
-    assert "11 backups of each guest need up to 84" in printer.plan(plan, Presentation())
+    assert (space["storage"], space["backups"], space["fits"]) == ("shared", 14, 1)
+    assert 15 * 7 * MIB <= space["need"] < 15 * 8 * MIB < space["free"]
+    assert "14 backups of each guest need about 105" in printer.plan(plan, Presentation())
 
     # The copy outlasts the 5 s after which a backup would cancel it.
     upid = await nodes.call("POST", PATH, {"vms": 100, "rate": 1.1, "target": "n2", "test": 0})
@@ -77,7 +78,10 @@ async def test_ha_and_the_backup_wait_for_the_first_replica(three_nodes: ThreeNo
     assert run.succeeded and "error" not in run.log
     (job,) = await nodes.call("GET", "/cluster/backup")
     assert (job["vmid"], job["storage"], job["schedule"]) == ("100", "shared", "02:00")
-    assert job["prune-backups"] == {"keep-daily": 7, "keep-weekly": 4}
+    assert (
+        job["prune-backups"] == {"keep-last": 3, "keep-daily": 7, "keep-weekly": 4}
+        and "restore-test" not in job
+    )
     assert len(await backups(nodes)) == 1 and managed(nodes) == {"100": "started"}
     assert await steps(nodes, 100) == []
 
@@ -128,7 +132,7 @@ async def test_a_linked_clone_counts_with_its_data_and_not_with_its_size(
     await nodes.run("PUT", f"{nodes.vm(101)}/resize", {"disk": "scsi0", "size": "1T"})
     await nodes.run("POST", f"{nodes.vm(101)}/status/start")
     (space,) = (await nodes.call("GET", PATH, {"vms": 101}))["space"]
-    assert (space["need"] // 12 // MIB, space["fits"]) == (data_mib, 1)
+    assert (space["need"] // 15 // MIB, space["fits"]) == (data_mib, 1)
     assert ("test" in await steps(nodes, 101)) == (data_mib > 4)
 
 
@@ -244,6 +248,19 @@ async def test_local_backups_are_kept_on_two_nodes_and_tested(cluster: ThreeNode
     task = await cluster.run("POST", PATH, {"vms": 200, "storage": "local"})
     assert task.status == "OK" and "1 of 1 protected." in task.log, task.log
     assert "tested backup from" in task.log and "on n1 and n2, replica on" in task.log
+
+
+async def test_the_task_keeps_the_targets_and_the_retention_that_fit(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await create_filled(nodes, 100, "n1", 4)
+    Target(nodes, 6, "n2"), Target(nodes, 50, "n3")
+    task = await nodes.run("POST", PATH, {"vms": 100, "storage": "local", "ha": 0, "test": 0})
+    assert "VM 100: the job has keep-last=3,keep-weekly=2, because" in task.log, task.log
+    (replication,), (job,) = [
+        await nodes.call("GET", f"/cluster/{each}") for each in ("replication", "backup")
+    ]
+    assert (replication["target"], job["second-node"]) == ("n3", "n3")
+    assert job["prune-backups"] == {"keep-last": 3, "keep-weekly": 2}
 
 
 async def test_no_guest_waits_for_the_test_of_another_guests_backup(three_nodes: ThreeNodes) -> None:

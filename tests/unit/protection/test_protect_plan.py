@@ -18,8 +18,10 @@ from kvorum.ha.model import Node, Resource
 from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
 from kvorum.placement.model import Usage
 from kvorum.protection import verdict
+from kvorum.protection.setup.budget import Room
+from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage, Surveyed
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
-from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, plan
+from kvorum.protection.setup.plan import plan
 from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
 
@@ -88,16 +90,24 @@ def test_the_replica_goes_to_the_node_that_ha_would_choose(cluster: ClusterFacts
     assert planned(guest(f"{DISK}\nmemory: 2048"), cluster).targets == ["n2", "n3"]
 
 
-def test_backups_beside_the_disks_and_too_little_space_are_named() -> None:
-    surveyed = Surveyed(data_bytes=10 * GIB, status=StorageStatus(total=500 * GIB, used=0, avail=200 * GIB))
-    one = guest(storages=[LOCAL], surveyed=surveyed)
+def room(free_gib: int) -> Room:
+    return Room(StorageStatus(total=1024 * GIB, used=(1024 - free_gib) * GIB, avail=free_gib * GIB))
+
+
+def test_backups_beside_the_disks_and_too_little_space_for_the_callers_retention_are_named() -> None:
+    one = guest(storages=[LOCAL], surveyed=Surveyed(data_bytes=10 * GIB))
     assert [each.code for each in planned(one).backup.warnings] == ["same-storage"]
-    spaces = [plan([one] * count, CLUSTER, Choices()).space for count in (1, 2)]
-    assert [(each.need // GIB, each.fits) for (each,) in spaces] == [(120, True), (230, False)]
+    cluster, choices = (
+        replace(CLUSTER, rooms={("n1", "local"): room(200)}),
+        Choices(retention="keep-daily=11"),
+    )
+    plans = [plan([one] * count, cluster, choices) for count in (1, 2)]
+    assert [(each.space[0].need // GIB, each.space[0].fits) for each in plans] == [(120, True), (240, False)]
+    assert {each.backup.steps[0].settings["prune-backups"] for each in plans[1].guests} == {"keep-daily=11"}
     (space,) = plan(
         [replace(one, storages=[Storage("pbs", True, deduplicates=True)])], CLUSTER, Choices()
     ).space
-    assert (space.need, space.node) == (10 * GIB, None)
+    assert (space.need, space.node) == (15 * GIB, None)
 
 
 LACKS_LOCAL = Finding(Code.STORAGE, "no storage", "add it", value="local")
@@ -195,10 +205,9 @@ def test_a_job_to_a_node_that_a_strict_rule_forbids_does_not_count(has_replica: 
 
 
 def test_without_a_shared_storage_two_nodes_keep_the_tested_backups_and_both_count_the_space() -> None:
-    roomy, tight = (StorageStatus(total=500 * GIB, used=0, avail=free * GIB) for free in (200, 50))
-    surveyed = Surveyed(data_bytes=10 * GIB, status=roomy, statuses={"n2": tight})
-    one = guest(storages=[replace(LOCAL, nodes=("n1", "n2", "n3"))], surveyed=surveyed)
-    whole = plan([one], CLUSTER, Choices())
+    rooms = {("n1", "local"): room(200), ("n2", "local"): room(50), ("n3", "local"): room(50)}
+    one = guest(storages=[replace(LOCAL, nodes=("n1", "n2", "n3"))], surveyed=Surveyed(data_bytes=10 * GIB))
+    whole = plan([one], replace(CLUSTER, rooms=rooms), Choices(retention="keep-daily=11"))
     schedule, first, test = whole.guests[0].backup.steps
     assert schedule.settings["second-node"] == first.settings["second-node"] == "auto"
     assert (first.text, test.kind, whole.guests[0].backup.warnings) == ("back up on n1 and n2", "test", [])
@@ -207,7 +216,7 @@ def test_without_a_shared_storage_two_nodes_keep_the_tested_backups_and_both_cou
         ("n2", 120, False),
     ]
     for plain in (
-        planned(one, replace(CLUSTER, is_current=False)),
+        planned(one, replace(CLUSTER, is_current=False, has_places=False)),
         planned(one, has_twins=False, tests=False),
     ):
         assert ["second-node" in step.settings for step in plain.backup.steps] == [False, False]
@@ -222,8 +231,7 @@ def histories(
     guests: list[GuestFacts], free_gib: int = 900, choices: Choices | None = None, **facts: Any
 ) -> list[tuple[str, list[str]]]:
     """Returns the rules and the warnings of each guest's new job. Its target n2 has a storage of 1 TiB."""
-    status = StorageStatus(total=1024 * GIB, used=(1024 - free_gib) * GIB, avail=free_gib * GIB)
-    cluster = replace(CLUSTER, statuses={("n2", "local"): status}, **facts)
+    cluster = replace(CLUSTER, rooms={("n2", "local"): room(free_gib)}, **facts)
     plans = plan(guests, cluster, replace(choices or Choices(), target="n2")).guests
     return [
         (each.replica.steps[0].settings.get("prune-points", ""), [w.code for w in each.replica.warnings])
@@ -241,7 +249,7 @@ def test_a_day_of_history_gets_only_the_space_that_all_replicas_and_backups_leav
     sparse = Surveyed(data_bytes=GIB, disk_bytes={"local:100/vm-100-disk-0.qcow2": GIB})
     assert histories([guest(surveyed=sparse)], 10) == [A_DAY]
     twins = guest(surveyed=sparse, storages=[replace(LOCAL, nodes=("n1", "n2"))])
-    assert histories([twins], 21) + histories([twins], 22) == [NO_ROOM, A_DAY]
+    assert histories([twins], 28) + histories([twins], 29) == [NO_ROOM, A_DAY]
 
 
 def test_only_a_large_disk_whose_replica_is_qcow2_keeps_fewer() -> None:
@@ -252,7 +260,7 @@ def test_only_a_large_disk_whose_replica_is_qcow2_keeps_fewer() -> None:
 
 
 def test_the_callers_rules_win_and_older_nodes_get_no_option_that_they_lack() -> None:
-    assert histories([guest()], 1, Choices(prune_points="keep-daily=7")) == [("keep-daily=7", [])]
+    assert histories([guest()], 12, Choices(prune_points="keep-daily=7")) == [("keep-daily=7", [])]
     assert histories([guest()], choices=Choices(prune_points="keep-last=1")) == [("", [])]
     assert histories([guest()], thins_points=False) == [("", ["no-history-yet"])]
     (step,) = planned(guest(jobs=[TO_N2]), prune_points="keep-daily=7").replica.steps

@@ -1869,7 +1869,7 @@ export interface Answers {
         replica: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage";
             text: string;
             nodes: Array<string>;
             job?: string;
@@ -1878,14 +1878,16 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           }>;
           findings: Array<{
             code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
@@ -1904,7 +1906,7 @@ export interface Answers {
         ha: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage";
             text: string;
             nodes: Array<string>;
             job?: string;
@@ -1913,14 +1915,16 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           }>;
           findings: Array<{
             code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
@@ -1939,7 +1943,7 @@ export interface Answers {
         backup: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage";
             text: string;
             nodes: Array<string>;
             job?: string;
@@ -1948,14 +1952,16 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out";
+            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
+            shortage?: { node: string; storage: string; need: number; free: number };
           }>;
           findings: Array<{
             code: "backup-ok" | "backup-none" | "backup-pending" | "backup-no-job" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-unknown" | "backup-beside-disk" | "backup-second-offline" | "backup-copy-missing" | "backup-on-node" | "backup-leaves-out" | "backup-lacks" | "backup-in-cluster" | "backup-test-failed" | "backup-needless" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-catching-up" | "replica-alone" | "replica-none" | "replica-needless" | "replica-missing" | "replica-offline" | "replica-unusable" | "replica-failing" | "replica-overdue" | "replica-abandoned" | "replica-leaves-out" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays-off" | "ha-stays" | "ha-bound" | "ha-node-offline" | "ha-unknown";
@@ -2107,6 +2113,7 @@ export interface Answers {
   "POST /kvorum/cluster/settings/plan": { data: string };
   "POST /kvorum/cluster/settings/release": { data: string };
   "POST /kvorum/cluster/settings/restore": { data: string };
+  "POST /kvorum/cluster/settings/search": { data: Array<{ archive: string; storage: string }> };
   "POST /kvorum/cluster/shutdown": { data: string };
   "GET /kvorum/cluster/tokens": {
     data: Array<{ id: string; by: string; expires: number; state: string }>;

@@ -43,10 +43,10 @@ def _guest(guest: Mapping[str, Any]) -> Iterator[str]:
 def _space(space: Mapping[str, Any]) -> str:
     place = f"storage '{space['storage']}'" + (f" on {space['node']}" if "node" in space else "")
     need = (
-        f"{space['backups']} backups of each guest need up to"
+        f"{space['backups']} backups of each guest need about"
         if "backups" in space
-        else "each run needs up to"
+        else "each run needs about"
     )
-    need = "the backups need their changes and up to" if space["deduplicates"] else need
-    free = f", and {size(space['free'])} are free" if "free" in space else ""
+    need = "the incremental backups need about" if space["deduplicates"] else need
+    free = f", and {size(space['free'])} are free for them" if "free" in space else ""
     return f"{'' if space['fits'] else 'WARN: '}{place}: {need} {size(space['need'])}{free}"

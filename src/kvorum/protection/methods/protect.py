@@ -31,11 +31,12 @@ from kvorum.interface import (
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmidList
 from kvorum.protection.setup import task
-from kvorum.protection.setup.history import NEWEST
+from kvorum.protection.setup.budget import NEWEST
 from kvorum.protection.setup.model import (
     BACKUP_SCHEDULE,
     REPLICA_SCHEDULE,
     RETENTION,
+    TEST_DAYS,
     Choices,
     Part,
     Plan,
@@ -96,21 +97,35 @@ class ProtectParameters(Parameters):
     storage: StorageName | None = Field(
         None, description="The storage of a new backup job. Default: a shared one, without the guest's disks."
     )
+    incremental: Boolean = Field(
+        False,
+        description=(
+            "Let a new job make incremental backups where that is possible. On a local directory storage, "
+            "this adds the restic storage NAME-restic, whose password lies beside its repository."
+        ),
+    )
     second_copy: Boolean = Field(
         True,
         alias="second-copy",
         description="Let a new job whose storage is not shared keep each backup on a second node too.",
     )
     test: Boolean = Field(
-        True, description="Test the first backup: restore it, and boot it without a network."
+        True,
+        description=(
+            "Test the first backup: restore it, and boot it without a network. A new job repeats that every "
+            f"{TEST_DAYS} days. Without room for a restore, there are no tests."
+        ),
     )
     backup_schedule: Schedule = Field(
         BACKUP_SCHEDULE, alias="backup-schedule", description="When a new backup job runs."
     )
-    prune_backups: Annotated[str, AfterValidator(_rules), SchemaPattern(prune.FORM)] = Field(
-        RETENTION,
+    prune_backups: Annotated[str, AfterValidator(_rules), SchemaPattern(prune.FORM)] | None = Field(
+        None,
         alias="prune-backups",
-        description="The backups that a new job keeps. Other jobs don't change.",
+        description=(
+            f"The backups that a new job keeps. Other jobs don't change. Default: {RETENTION}, or fewer if "
+            "these don't fit."
+        ),
     )
     prune_existing: Boolean | None = Field(
         None,
@@ -162,7 +177,7 @@ async def protect(ctx: Context, p: ProtectParameters) -> Work:
 
 @method("GET", NODE_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def survey_node(ctx: Context, p: SurveyParameters) -> Survey:
-    """Report which of some guests run, how much data they have, and their backups on some storages."""
+    """Report which of some guests run, their data, their backups on some storages, and the node's space."""
     return await survey(p.context(ctx), p.vms, p.storages)
 
 
@@ -211,7 +226,7 @@ async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choic
     return vmids, Choices(
         wanted={part: value for part, value in parts.items() if value is not None},
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
-        backup_schedule=p.backup_schedule, retention=p.prune_backups, bwlimit_kib_s=p.bwlimit,
+        backup_schedule=p.backup_schedule, retention=p.prune_backups or "", bwlimit_kib_s=p.bwlimit,
         prune_existing=p.prune_existing, tests=p.test, has_twins=p.second_copy,
-        prune_points=p.prune_points or "",
+        prune_points=p.prune_points or "", is_incremental=p.incremental,
     )  # fmt: skip

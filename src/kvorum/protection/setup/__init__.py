@@ -3,7 +3,7 @@
     plan = await planning.plan_for(ctx, [100, 101], Choices())
     work = Protecting(ctx, plan, Choices()).work()
 
-``plan`` decides, from the facts that ``planning`` and ``survey`` collect. ``task`` walks through the plan,
-and ``steps`` carries out each step on its node. Nothing is recorded: a plan has only the steps that are still
-missing, so another run goes on where the last one has ended.
+``plan`` decides, from the facts that ``planning`` and ``survey`` collect, and ``budget`` tells it what fits.
+``task`` walks through the plan, and ``steps`` carries out each step on its node. Nothing is recorded: a plan
+has only the steps that are still missing, so another run goes on where the last one has ended.
 """

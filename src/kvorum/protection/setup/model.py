@@ -9,6 +9,7 @@ from typing import Literal
 import msgspec
 
 from kvorum.protection.verdict import Statement
+from kvorum.storage.space import size_text
 
 Part = Literal["replica", "ha", "backup"]
 PARTS: tuple[Part, ...] = ("replica", "ha", "backup")
@@ -16,19 +17,28 @@ PARTS: tuple[Part, ...] = ("replica", "ha", "backup")
 
 REPLICA_SCHEDULE = "*/5"
 BACKUP_SCHEDULE = "02:00"
-RETENTION = "keep-daily=7,keep-weekly=4"
+RETENTION = "keep-last=3,keep-daily=7,keep-weekly=4"
+RETENTIONS = (RETENTION, "keep-last=3,keep-weekly=2", "keep-last=2")
+"""The rules of a new backup job. It gets the first that fit."""
+TEST_DAYS = 30
+"""How often a new job tests a guest's backup. A restore in every night would wear the disks."""
+RESTIC_SUFFIX = "-restic"
+"""Makes the id of the restic storage in a directory storage from that storage's id."""
+RESTIC_FOLDER = "dump/restic"
 
 StepKind = Literal[
     "add-job", "enable-job", "replicate", "eject", "enable-ha", "manage", "keep", "schedule", "back-up",
-    "test",
+    "test", "add-storage",
 ]  # fmt: skip
 ObstacleCode = Literal[
     "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
     "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed", "ruled-out",
+    "no-room-for-replica", "no-room-for-backups",
 ]  # fmt: skip
 WarningCode = Literal[
     "no-majority", "same-storage", "same-node", "unlisted", "target-offline", "no-room-for-history",
-    "large-qcow2", "no-history-yet",
+    "large-qcow2", "no-history-yet", "shorter-retention", "no-room-for-restore", "takes-restore-room",
+    "full-by-kind", "full-by-right", "full-by-version", "full-by-program", "full-by-name",
 ]  # fmt: skip
 
 
@@ -45,12 +55,19 @@ class Choices:
     """The states that a new replication job keeps. If it is empty, the plan chooses."""
     storage: str = ""
     backup_schedule: str = BACKUP_SCHEDULE
-    retention: str = RETENTION
+    retention: str = ""
+    """The backups that a new job keeps. If it is empty, the plan chooses."""
+    is_incremental: bool = False
+    """Whether a new job writes to a storage that deduplicates, where that is possible."""
     bwlimit_kib_s: int | None = None
     tests: bool = True
-    """Whether the first backup gets a restore test."""
+    """Whether the first backup gets a restore test, and a new job goes on testing."""
     has_twins: bool = True
     """Whether a new job on a local storage keeps each backup on a second node too."""
+    second_node: str = ""
+    """That node. If it is empty, each run takes the next one."""
+    is_settled: bool = False
+    """Whether an earlier plan has made these choices, so that a lack of space changes none of them."""
     prune_existing: bool | None = None
     """Whether a job may prune the backups that exist already; ``None`` if the caller has not said."""
 
@@ -83,6 +100,20 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """The two nodes that keep each backup, if the job has a second node."""
 
 
+class Shortage(msgspec.Struct, frozen=True, kw_only=True):
+    """The figures of something that does not fit, in bytes."""
+
+    node: str
+    storage: str
+    need: int
+    free: int
+    """What is left after the storage's reserve, and after all that matters more."""
+
+    def __str__(self) -> str:
+        place = f"storage '{self.storage}' on {self.node}"
+        return f"{size_text(self.need)} are needed, and {place} has room for {size_text(self.free)}"
+
+
 class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
     """Why a part is not possible."""
 
@@ -90,6 +121,7 @@ class Obstacle(msgspec.Struct, frozen=True, kw_only=True):
     message: str
     value: str = ""
     """What the code is about, such as a privilege, a node or some disks."""
+    shortage: Shortage | None = None
 
 
 class Caution(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,6 +130,7 @@ class Caution(msgspec.Struct, frozen=True, kw_only=True):
     code: WarningCode
     message: str
     value: str
+    shortage: Shortage | None = None
 
 
 class PartPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -149,11 +182,11 @@ class Space(msgspec.Struct, frozen=True, kw_only=True):
     backups: int | None
     """How many backups of each guest are kept. Missing if all are."""
     need: int
-    """The bytes before compression, for the data that the disks hold now."""
+    """An estimate in bytes, for the data that the disks hold now."""
     deduplicates: bool
-    """Whether the backups share unchanged data. ``need`` then lacks the changes, which nobody knows yet."""
+    """Whether the backups share unchanged data. ``need`` then supposes 1 % of changes a day."""
     free: int | None
-    """In bytes. Missing if the storage does not tell."""
+    """The bytes that new replicas, other backups and the reserve leave. Missing if they are unknown."""
     fits: bool
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
 import msgspec
 
@@ -19,15 +19,27 @@ from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.fit import Code, Verdict
-from kvorum.ha.manager.round import Facts
-from kvorum.ha.model import sid_of
+from kvorum.guests.config import Disk
+from kvorum.guests.fit import Code
 from kvorum.ha.outlook import preconditions
 from kvorum.placement.board import Board
 from kvorum.placement.model import Fit, Host, Tenant, Usage
-from kvorum.protection.setup.history import NEWEST, CopiedDisk, Histories, NewReplica, Place
+from kvorum.protection.setup.budget import (
+    NEWEST,
+    Budget,
+    CopiedDisk,
+    Grant,
+    NewReplica,
+    Place,
+    Room,
+    Wish,
+    kept,
+)
+from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage
 from kvorum.protection.setup.model import (
+    RETENTION,
+    RETENTIONS,
+    TEST_DAYS,
     Backup,
     Caution,
     Choices,
@@ -37,14 +49,13 @@ from kvorum.protection.setup.model import (
     Part,
     PartPlan,
     Plan,
-    Space,
+    Shortage,
     Step,
 )
-from kvorum.protection.verdict import Level, Statement, worst
+from kvorum.protection.setup.storages import adding, backup_storage, has_disks, incremental_in, ranked
+from kvorum.protection.verdict import Level, worst
 from kvorum.replication.records.config import SYNC, Job
 from kvorum.storage import prune
-from kvorum.storage.model import StorageStatus
-from kvorum.storage.space import shortage
 from kvorum.tasks.schedule import next_run
 
 _BACKUP = {"mode": "snapshot", "compress": "zstd", "notes-template": "{{guestname}}"}
@@ -58,148 +69,59 @@ _NO_HISTORY_YET = Caution(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Storage:
-    """A storage of a guest's node that takes backups."""
-
-    id: str
-    is_shared: bool
-    deduplicates: bool = False
-    answers: bool = True
-    nodes: tuple[str, ...] = ()
-    """The cluster's nodes that have it."""
-
-
-@dataclass(frozen=True, slots=True)
-class Surveyed:
-    """What only the nodes know about a guest and its ``backup_storage``."""
-
-    is_running: bool = False
-    data_bytes: int = 0
-    """The data on the disks that a backup includes."""
-    status: StorageStatus | None = None
-    error: str = ""
-    """Why the storage can't list its backups."""
-    backups: Sequence[Backup] = ()
-    """The guest's backups there. Of a local storage, those on all nodes."""
-    unlisted: Sequence[str] = ()
-    """The other nodes that have the local storage, but don't list its backups."""
-    statuses: Mapping[str, StorageStatus | None] = field(default_factory=dict)
-    """The space of the local storage on the other nodes."""
-    disk_bytes: Mapping[str, int] = field(default_factory=dict)
-    """The data on each disk, by its volume."""
-
-
-@dataclass(frozen=True, slots=True)
-class GuestFacts:
-    """What the plan needs to know about one guest."""
-
-    config: GuestConfig
-    node: str
-    local_disks: Mapping[str, Disk] = field(default_factory=dict)
-    without_snapshots: frozenset[str] = frozenset()
-    """The storages of ``local_disks`` that can't keep a replica."""
-    jobs: Sequence[Job] = ()
-    has_replica: bool = False
-    """Whether an enabled job has a usable replica."""
-    failovers: Mapping[str, Verdict] = field(default_factory=dict)
-    """The verdict on a failover to each other node, supposing that it has a replica."""
-    ha_state: str | None = None
-    """The requested state, if the guest is an HA resource."""
-    leaves_majority: bool = True
-    """Whether the other nodes have quorum without the guest's node."""
-    backup_job: Section | None = None
-    """A working job that backs the guest up."""
-    lacks_job_storage: bool = False
-    """Whether the storage of ``backup_job`` takes no backups on the guest's node."""
-    backup_failed: bool = False
-    waived: Sequence[str] = ()
-    """The parts that the user says the guest does not need."""
-    storages: Sequence[Storage] = ()
-    absence: Obstacle | None = None
-    """Why the guest's node can't take any step."""
-    surveyed: Surveyed = Surveyed()
-    findings: Mapping[Part, Sequence[Statement]] = field(default_factory=dict)
-    """The guest's verdict, as far as the caller may see it."""
-
-    @property
-    def sid(self) -> str:
-        """The resource id that the guest has, or gets, under HA."""
-        return sid_of(self.config.vmid, self.config.type)
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterFacts:
-    """What the plan needs to know about the cluster and the caller."""
-
-    memory: Mapping[str, int]
-    """The memory of each online node, in whole GiB."""
-    replicas: Mapping[str, int]
-    """How many replication jobs lead to each node."""
-    without_ha: Sequence[str]
-    """The online nodes whose HA services must be enabled."""
-    backup_jobs: Sequence[Section]
-    """The working jobs."""
-    may: Callable[[str, str], bool]
-    """Returns whether the caller has a privilege on a path."""
-    now: float
-    ha: Facts = field(default_factory=lambda: Facts({}, {}))
-    """The nodes, resources and rules by which HA chooses."""
-    is_current: bool = True
-    """Whether all nodes know second copies, backups of the settings and the step ``test``."""
-    thins_points: bool = True
-    """Whether all nodes know a replication job's option ``prune-points``."""
-    qcow2_storages: frozenset[str] = frozenset()
-    """The storages whose replicas are qcow2 images."""
-    statuses: Mapping[Place, StorageStatus] = field(default_factory=dict)
-    """The space of each node's storages, as it has last published it."""
-
-
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
     """Returns the plan for some guests. Their new replicas are spread over the nodes."""
     board, replicas, plans = _board(guests, cluster), Counter(cluster.replicas), []
+    budget = Budget({**_new_rooms(guests, cluster, choices), **cluster.rooms})
     for guest in guests:
-        plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), board, choices))
-        replicas.update(step.settings["target"] for step in plans[-1].steps() if step.kind == "add-job")
-    space = list(_space(guests, plans, choices))
-    return Plan(guests=_with_histories(guests, plans, space, cluster, choices), space=space)
+        plans.append(_guest_plan(guest, replace(cluster, replicas=replicas), board, budget, choices))
+        if replica := _new_replica(guest, plans[-1], cluster):
+            replicas[replica.target] += 1
+            budget.add_replica(replica)
+    plans = _with_fitting_backups(guests, plans, cluster, budget, choices)
+    plans = [_with_history(*each, cluster, budget, choices) for each in zip(guests, plans, strict=True)]
+    return Plan(guests=plans, space=list(budget.space()))
 
 
-def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> Storage | None:
-    """Returns the storage of the guest's job, or else the one for its new job. Needs no ``surveyed``."""
-    storages = _storages(guest, cluster)
-    name = guest.backup_job.options.get("storage", "") if guest.backup_job else choices.storage
-    if name or guest.backup_job:
-        return next((storage for storage in storages if storage.id == name), None)
-    return storages[0] if storages else None
+def _part(
+    name: Part,
+    found: list[Step] | Obstacle,
+    guest: GuestFacts,
+    cluster: ClusterFacts,
+    choices: Choices,
+    by_default: bool = True,
+) -> PartPlan:
+    if found and name in guest.waived and not choices.wanted.get(name):
+        return PartPlan(state="needless")
+    if isinstance(found, Obstacle):
+        return PartPlan(state="blocked", obstacle=found)
+    if not found:
+        return _without_steps(name, guest)
+    if obstacle := guest.absence or _missing_right(found, guest, cluster):
+        return PartPlan(state="blocked", obstacle=obstacle)
+    is_chosen, warnings = choices.wanted.get(name, by_default), _cautions(name, guest, cluster, choices)
+    return PartPlan(state="chosen" if is_chosen else "offered", steps=found, warnings=warnings)
 
 
-def _guest_plan(guest: GuestFacts, cluster: ClusterFacts, board: Board, choices: Choices) -> GuestPlan:
-    def part(name: Part, found: list[Step] | Obstacle, by_default: bool = True) -> PartPlan:
-        if found and name in guest.waived and not choices.wanted.get(name):
-            return PartPlan(state="needless")
-        if isinstance(found, Obstacle):
-            return PartPlan(state="blocked", obstacle=found)
-        if not found:
-            return _without_steps(name, guest)
-        if obstacle := guest.absence or _missing_right(found, guest, cluster):
-            return PartPlan(state="blocked", obstacle=obstacle)
-        is_chosen, warnings = choices.wanted.get(name, by_default), _cautions(name, guest, cluster, choices)
-        return PartPlan(state="chosen" if is_chosen else "offered", steps=found, warnings=warnings)
-
-    targets = _targets(guest, cluster, board)
+def _guest_plan(
+    guest: GuestFacts, cluster: ClusterFacts, board: Board, budget: Budget, choices: Choices
+) -> GuestPlan:
+    """Returns a guest's plan as if its backups had all the space that they want."""
+    targets = _by_room(guest, cluster, _targets(guest, cluster, board), budget)
     active = [job for job in _active(guest) if job.target in cluster.memory]
     # A take-over disables a job that would overwrite a newer replica. So only the user enables a job.
     is_disabled = not active and any(job.disabled and not job.removing for job in guest.jobs)
-    replica = part("replica", _replica_steps(guest, cluster, targets, choices), not is_disabled)
+    steps = _replica_steps(guest, cluster, targets, budget, choices)
+    replica = _part("replica", steps, guest, cluster, choices, not is_disabled)
     holders = {job.target for job in active}
     holders |= {step.settings["target"] for step in replica.steps if replica.state == "chosen"}
     # Without a majority, HA recovers nothing, and its watchdog resets a node when the other one fails.
-    ha = part("ha", _ha_steps(guest, cluster, holders), guest.leaves_majority)
-    backup = part("backup", _backup_steps(guest, cluster, choices))
+    ha = _part("ha", _ha_steps(guest, cluster, holders), guest, cluster, choices, guest.leaves_majority)
+    backup = _part("backup", _backup_steps(guest, cluster, choices), guest, cluster, choices)
     return GuestPlan(
         vmid=guest.config.vmid, label=guest.config.label, node=guest.node, replica=replica, ha=ha,
-        backup=backup, targets=targets, storages=[storage.id for storage in _storages(guest, cluster)],
+        backup=backup, targets=targets,
+        storages=[storage.id for storage in ranked(guest, cluster, choices)],
         at_risk=_at_risk(guest, choices) if backup.state == "chosen" else [],
     )  # fmt: skip
 
@@ -276,8 +198,22 @@ def _targets(guest: GuestFacts, cluster: ClusterFacts, board: Board) -> list[str
     return best + sorted(able.difference(best), key=cost)
 
 
+def _by_room(guest: GuestFacts, cluster: ClusterFacts, targets: Sequence[str], budget: Budget) -> list[str]:
+    """Moves the targets that lack room to the end, behind those where only backups would lack it."""
+
+    def rank(node: str) -> tuple[bool, bool, bool]:
+        replica = _replica_on(node, guest, cluster)
+        is_full, is_unfit = (
+            budget.replica_shortage(replica) is not None,
+            bool(guest.failovers[node].obstacles),
+        )
+        return is_full, is_unfit, budget.crowds_backups(replica)
+
+    return sorted(targets, key=rank)
+
+
 def _replica_steps(
-    guest: GuestFacts, cluster: ClusterFacts, targets: Sequence[str], choices: Choices
+    guest: GuestFacts, cluster: ClusterFacts, targets: Sequence[str], budget: Budget, choices: Choices
 ) -> list[Step] | Obstacle:
     if guest.config.template or not guest.failovers:
         return _TEMPLATE if guest.config.template else _ALONE
@@ -309,6 +245,10 @@ def _replica_steps(
         return _obstacle("no-target", f"{which} these storages: {{}}", *sorted(set(copied.values())))
     ids = (f"{guest.config.vmid}-{number}" for number in itertools.count())
     id, target = next(id for id in ids if all(job.id != id for job in guest.jobs)), allowed[0]
+    shortage = budget.replica_shortage(_replica_on(target, guest, cluster))
+    if shortage and not (choices.is_settled or guest.absence):
+        message = f"the replica does not fit: {shortage}; free some space there"
+        return Obstacle(code="no-room-for-replica", message=message, value=target, shortage=shortage)
     settings = {**choices.replica_settings, "target": target}
     if guest.config.type is not GuestType.VM and settings.get("mode") == SYNC:
         del settings["mode"]
@@ -317,30 +257,30 @@ def _replica_steps(
     return [add, _replicate(guest, id, target)]
 
 
-def _with_histories(
-    guests: Sequence[GuestFacts],
-    plans: Sequence[GuestPlan],
-    space: Sequence[Space],
-    cluster: ClusterFacts,
-    choices: Choices,
-) -> list[GuestPlan]:
-    """Returns the plans in which each new replication job has its rules of retention."""
-    replicas = {
-        index: NewReplica(step.settings["target"], tuple(_copied_disks(guests[index], cluster)))
-        for index, each in enumerate(plans)
-        for step in each.steps()
-        if step.kind == "add-job"
-    }
-    backups = Counter({(each.node, each.storage): each.need for each in space if each.node})
-    histories, result = Histories(cluster.statuses, replicas.values(), backups), list(plans)
-    for index, replica in replicas.items():
-        if choices.prune_points:
-            result[index] = _keeping(plans[index], choices.prune_points, [])
-        elif cluster.thins_points:
-            result[index] = _keeping(plans[index], *histories.choose(replica))
-        else:
-            result[index] = _keeping(plans[index], NEWEST, [_NO_HISTORY_YET])
-    return result
+def _replica_on(node: str, guest: GuestFacts, cluster: ClusterFacts) -> NewReplica:
+    return NewReplica(node, tuple(_copied_disks(guest, cluster)))
+
+
+def _new_replica(guest: GuestFacts, planned: GuestPlan, cluster: ClusterFacts) -> NewReplica | None:
+    step = _step(planned, "add-job")
+    return None if step is None else _replica_on(step.settings["target"], guest, cluster)
+
+
+def _step(planned: GuestPlan, kind: str) -> Step | None:
+    return next((step for step in planned.steps() if step.kind == kind), None)
+
+
+def _with_history(
+    guest: GuestFacts, planned: GuestPlan, cluster: ClusterFacts, budget: Budget, choices: Choices
+) -> GuestPlan:
+    """Returns the plan in which a new replication job has its rules of retention."""
+    if (replica := _new_replica(guest, planned, cluster)) is None:
+        return planned
+    if choices.prune_points:
+        return _keeping(planned, choices.prune_points, [])
+    if not cluster.thins_points:
+        return _keeping(planned, NEWEST, [_NO_HISTORY_YET])
+    return _keeping(planned, *budget.add_history(replica))
 
 
 def _copied_disks(guest: GuestFacts, cluster: ClusterFacts) -> Iterator[CopiedDisk]:
@@ -423,27 +363,6 @@ def _ha_obstacle(guest: GuestFacts, holders: set[str]) -> Obstacle | None:
 # Backups
 
 
-def _storages(guest: GuestFacts, cluster: ClusterFacts) -> list[Storage]:
-    """Returns the storages for the guest's backups. The further one is from the disks, the better."""
-
-    def rank(storage: Storage) -> tuple[bool, bool, bool, bool, str]:
-        is_forbidden = not cluster.may(f"/storage/{storage.id}", "Datastore.AllocateSpace")
-        return (
-            is_forbidden,
-            not storage.answers,
-            not storage.is_shared,
-            _has_disks(guest, storage),
-            storage.id,
-        )
-
-    return sorted(guest.storages, key=rank)
-
-
-def _has_disks(guest: GuestFacts, storage: Storage) -> bool:
-    disks = guest.config.disks.values()
-    return any(disk.volume and disk.volume.storage == storage.id and not disk.is_cdrom for disk in disks)
-
-
 def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Step] | Obstacle:
     job, storage = guest.backup_job, backup_storage(guest, cluster, choices)
     if job is not None and guest.lacks_job_storage:
@@ -462,10 +381,11 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
     if choices.bwlimit_kib_s is not None:
         settings["bwlimit"] = str(choices.bwlimit_kib_s)
     holders = _holders(guest, cluster, choices, storage)
-    settings |= {"second-node": AUTO} if holders else {}
+    settings |= {"second-node": choices.second_node or AUTO} if holders else {}
     if job is None and cluster.is_current:
         settings["settings"] = "1"
-    steps = [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
+    steps = [adding(guest, storage)] if storage.is_new else []
+    steps += [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
         names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))
         names += ("second-node", "second-storage") if cluster.is_current else ()
@@ -491,11 +411,20 @@ def _holders(guest: GuestFacts, cluster: ClusterFacts, choices: Choices, storage
         options = guest.backup_job.options
         wanted = "" if "second-storage" in options else options.get("second-node", "")
     else:
-        wanted = AUTO if choices.has_twins else ""
-    if not (wanted and cluster.is_current) or storage.is_shared or storage.deduplicates:
+        wanted = (choices.second_node or AUTO) if choices.has_twins else ""
+    if not (wanted and cluster.is_current) or storage.is_shared:
         return []
-    other = other_node(guest.node, wanted, storage.nodes, cluster.memory)
+    other = other_node(guest.node, wanted, _able_nodes(guest, cluster, storage), cluster.memory)
     return sorted((guest.node, other)) if other else []
+
+
+def _able_nodes(guest: GuestFacts, cluster: ClusterFacts, storage: Storage) -> set[str]:
+    """Returns the nodes that can keep copies of the backups on a local storage."""
+    if not storage.deduplicates or guest.backup_job is not None:
+        return set(storage.nodes)
+    # The folder of a repository that the user has added may exist on one node only.
+    lacking = cluster.memory.keys() & guest.surveyed.unlisted if not storage.base else set()
+    return set(storage.nodes) - lacking if cluster.has_places else set()
 
 
 def _place(storage: str, holders: Sequence[str]) -> str:
@@ -514,8 +443,10 @@ def _new_job(
         **options,
         "schedule": choices.backup_schedule,
         "repeat-missed": "1",
-        "prune-backups": choices.retention,
+        "prune-backups": choices.retention or RETENTION,
     }
+    if choices.tests and cluster.has_places:
+        settings |= {"restore-test": "1", "restore-test-days": str(TEST_DAYS)}
 
     def does_the_same(job: Section) -> bool:
         others = {
@@ -526,7 +457,8 @@ def _new_job(
     # The guest joins a job that does the same, so that 50 guests don't start 50 backups at once.
     joined = next((job.id for job in cluster.backup_jobs if does_the_same(job)), None)
     place = _place(settings["storage"], holders)
-    text = f"schedule backups {place} at '{choices.backup_schedule}', with {choices.retention}"
+    text = f"schedule backups {place} at '{choices.backup_schedule}', with {settings['prune-backups']}"
+    text += f", and test them every {TEST_DAYS} days" if "restore-test" in settings else ""
     return [
         *steps,
         Step(kind="schedule", text=text, nodes=[], job=joined, settings=settings, holders=holders),
@@ -543,7 +475,7 @@ def _lacks_backup(guest: GuestFacts, schedule: str, now: float) -> bool:
 
 def _kept(choices: Choices) -> int | None:
     """Returns how many backups of a guest the retention keeps at most, or ``None`` for all."""
-    return sum(count for rule, count in prune.parse(choices.retention).items() if rule != "keep-all") or None
+    return kept(prune.parse(choices.retention or RETENTION))
 
 
 def _at_risk(guest: GuestFacts, choices: Choices) -> list[Backup]:
@@ -552,25 +484,110 @@ def _at_risk(guest: GuestFacts, choices: Choices) -> list[Backup]:
     return [backup for backup in guest.surveyed.backups if not backup.protected]
 
 
-def _space(guests: Sequence[GuestFacts], plans: Sequence[GuestPlan], choices: Choices) -> Iterator[Space]:
-    users: dict[tuple[Storage, str | None], list[GuestFacts]] = {}
-    for guest, steps in zip(guests, (each.steps() for each in plans), strict=True):
-        nodes = {step.settings["storage"]: step.holders for step in steps if step.kind == "schedule"}
-        for storage in (storage for storage in guest.storages if storage.id in nodes):
-            for holder in nodes[storage.id] or [guest.node]:
-                place = replace(storage, answers=True), None if storage.is_shared else holder
-                users.setdefault(place, []).append(guest)
-    kept = _kept(choices)
-    for (storage, node), group in users.items():
-        sizes, surveyed = [guest.surveyed.data_bytes for guest in group], group[0].surveyed
-        status = surveyed.status if node is None or node == group[0].node else surveyed.statuses.get(node)
-        # A job prunes a guest's backups only after it has written the next one.
-        need = sum(sizes) if storage.deduplicates or kept is None else sum(sizes) * kept + max(sizes)
-        yield Space(
-            storage=storage.id, node=node, backups=kept, need=need, deduplicates=storage.deduplicates,
-            free=status.avail if status is not None and status.total else None,
-            fits=status is None or not shortage(status, need, storage=storage.id, node=node or ""),
-        )  # fmt: skip
+# What fits
+
+
+def _new_rooms(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> dict[Place, Room]:
+    """Returns the space of the storages that the plan may add. Each has it from its directory storage."""
+    storages = (backup_storage(guest, cluster, choices) for guest in guests)
+    bases = {storage.base: storage.id for storage in storages if storage is not None and storage.is_new}
+    return {
+        (node, bases[name]): Room(room.status, room.pool or f"{node} {name}", holds_disks=False)
+        for (node, name), room in cluster.rooms.items()
+        if name in bases
+    }
+
+
+def _wish(guest: GuestFacts, planned: GuestPlan, cluster: ClusterFacts, choices: Choices) -> Wish | None:
+    storage, schedule = backup_storage(guest, cluster, choices), _step(planned, "schedule")
+    if storage is None or schedule is None:
+        return None
+    seconds = [node for node in schedule.holders if node != guest.node]
+    if seconds and not choices.is_settled:
+        able = _able_nodes(guest, cluster, storage) & cluster.memory.keys()
+        seconds += sorted(able.difference(schedule.holders))
+    surveyed = guest.surveyed
+    return Wish(
+        storage.id, storage.is_shared, storage.deduplicates,
+        surveyed.data_bytes if surveyed.compressed_bytes is None else surveyed.compressed_bytes,
+        guest.node, seconds, [choices.retention] if choices.retention else RETENTIONS,
+        insists=bool(choices.retention),
+    )  # fmt: skip
+
+
+def _with_fitting_backups(
+    guests: Sequence[GuestFacts],
+    plans: Sequence[GuestPlan],
+    cluster: ClusterFacts,
+    budget: Budget,
+    choices: Choices,
+) -> list[GuestPlan]:
+    """Returns the plans in which each new job keeps what fits, and tests only where a restore fits."""
+    wishes = [_wish(*each, cluster, choices) for each in zip(guests, plans, strict=True)]
+    grants = iter(budget.add_backups([wish for wish in wishes if wish is not None]))
+    restores = budget.add_restores([_restore_needs(guest) for guest in guests])
+    named = {(shortage.node, shortage.storage) for shortage in restores if shortage is not None}
+    result = []
+    for guest, planned, wish, restore in zip(guests, plans, wishes, restores, strict=True):
+        own, cautions, backup = choices, list[Caution](), planned.backup
+        if wish is not None:
+            grant = next(grants)
+            if not grant.retention:
+                backup = PartPlan(state="blocked", obstacle=_no_room(wish, grant, choices))
+                result.append(msgspec.structs.replace(planned, backup=backup, at_risk=[]))
+                continue
+            second = grant.second if grant.second in wish.seconds[1:] else choices.second_node
+            own = replace(own, retention=grant.retention, second_node=second)
+            cautions += [_shorter(wish, grant, choices)] if grant.shortage else []
+            lost = budget.lost_restores((node, wish.storage) for node in (guest.node, grant.second))
+            cautions += [_takes_room(each) for each in lost if (each.node, each.storage) not in named]
+        if restore is not None and not choices.is_settled:
+            own, cautions = replace(own, tests=False), [*cautions, _no_restore(restore)]
+        if backup.state == "chosen":
+            backup = _part("backup", _backup_steps(guest, cluster, own), guest, cluster, own)
+            backup = msgspec.structs.replace(backup, warnings=[*backup.warnings, *cautions])
+        result.append(msgspec.structs.replace(planned, backup=backup))
+    return result
+
+
+def _remedy(wish: Wish, choices: Choices) -> str:
+    if wish.deduplicates or choices.is_incremental:
+        return "free some space there, or choose another storage"
+    return "incremental backups ('--incremental 1') need far less"
+
+
+def _no_room(wish: Wish, grant: Grant, choices: Choices) -> Obstacle:
+    shortest = wish.retentions[-1]
+    message = f"not even {shortest} fits: {grant.shortage}; {_remedy(wish, choices)}"
+    return Obstacle(code="no-room-for-backups", message=message, value=shortest, shortage=grant.shortage)
+
+
+def _shorter(wish: Wish, grant: Grant, choices: Choices) -> Caution:
+    message = (
+        f"the job has {grant.retention}, because {RETENTION} does not fit: {grant.shortage}; "
+        f"{_remedy(wish, choices)}"
+    )
+    return Caution(code="shorter-retention", message=message, value=grant.retention, shortage=grant.shortage)
+
+
+def _no_restore(shortage: Shortage) -> Caution:
+    message = f"the backups are not tested, because a restore would not fit beside the disks: {shortage}"
+    return Caution(code="no-room-for-restore", message=message, value=shortage.node, shortage=shortage)
+
+
+def _takes_room(shortage: Shortage) -> Caution:
+    message = f"the largest guest of {shortage.node} loses the room for a restore or its test: {shortage}"
+    return Caution(code="takes-restore-room", message=message, value=shortage.node, shortage=shortage)
+
+
+def _restore_needs(guest: GuestFacts) -> Counter[Place]:
+    """Returns the space of a restore beside the guest's present disks."""
+    needs, config = Counter[Place](), guest.config
+    for key, disk in config.disks.items():
+        if disk.volume is not None and not disk.is_cdrom and key not in config.left_out_of_backups:
+            size = guest.surveyed.disk_bytes.get(str(disk.volume), disk.size_bytes or 0)
+            needs[guest.node, disk.volume.storage] += size
+    return needs
 
 
 # What the caller should know, and needs
@@ -587,15 +604,20 @@ def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Cho
             Caution(code="no-majority", message=f"{message}; add a node or a QDevice", value=node)
         )
     if part == "backup" and (storage := backup_storage(guest, cluster, choices)):
+        if choices.is_incremental and guest.backup_job is None:
+            incremental = incremental_in(guest, cluster, storage)
+            cautions += [incremental] if isinstance(incremental, Caution) else []
         has_second_storage = guest.backup_job is not None and "second-storage" in guest.backup_job.options
         is_single = not (has_second_storage or _holders(guest, cluster, choices, storage))
-        if is_single and _has_disks(guest, storage):
-            message = f"the backups lie beside the disks on '{storage.id}', so one fault can destroy both"
-            cautions.append(Caution(code="same-storage", message=message, value=storage.id))
+        if is_single and has_disks(guest, storage):
+            name = storage.base or storage.id
+            message = f"the backups lie beside the disks on '{name}', so one fault can destroy both"
+            cautions.append(Caution(code="same-storage", message=message, value=name))
         elif is_single and not storage.is_shared:
             message = f"the backups are lost together with {node}; a file server is safer"
             cautions.append(Caution(code="same-node", message=message, value=node))
-        if guest.surveyed.unlisted and guest.backup_job is None and _kept(choices) is not None:
+        may_prune = guest.backup_job is None and not storage.is_new and _kept(choices) is not None
+        if guest.surveyed.unlisted and may_prune:
             nodes = ", ".join(guest.surveyed.unlisted)
             message = (
                 f"the backups on '{storage.id}' of {nodes} can't be listed now; "
@@ -625,6 +647,8 @@ def _rights(step: Step, guest: str) -> list[tuple[str, str]]:
             return [(f"/nodes/{node}", "Sys.Modify") for node in step.nodes]
         case "manage":
             return [("/", "Sys.Console")]
+        case "add-storage":
+            return [("/storage", "Datastore.Allocate")]
         case "schedule":
             return [("/", "Sys.Modify")]
         case "keep" | "back-up" | "test":

@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import PurePosixPath
 
 import msgspec
 
@@ -16,7 +17,7 @@ from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.features import NODE_RECORD_KEY, SECOND_COPIES, THINNED_POINTS
+from kvorum.core.features import BACKUP_PLACES, NODE_RECORD_KEY, SECOND_COPIES, THINNED_POINTS
 from kvorum.core.sections import Section
 from kvorum.guests import waivers
 from kvorum.guests.configs import parse_config
@@ -33,9 +34,12 @@ from kvorum.interface import Context, Peers, on_behalf_of
 from kvorum.node import record
 from kvorum.placement.rehearsal import rehearse
 from kvorum.protection.methods.verdicts import VerdictRow, row_of
-from kvorum.protection.setup.model import Choices, Obstacle, Part, Plan
-from kvorum.protection.setup.plan import ClusterFacts, GuestFacts, Storage, Surveyed, backup_storage, plan
-from kvorum.protection.setup.survey import StorageSurvey, Survey, is_visible
+from kvorum.protection.setup.budget import Place, Room
+from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage, Surveyed
+from kvorum.protection.setup.model import RESTIC_FOLDER, Choices, Obstacle, Part, Plan
+from kvorum.protection.setup.plan import plan
+from kvorum.protection.setup.storages import backup_storage
+from kvorum.protection.setup.survey import RoomSurvey, StorageSurvey, Survey, is_visible
 from kvorum.protection.verdict import Statement
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.records import config as replication
@@ -62,16 +66,17 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     for vmid in vmids:
         guests.append(reader.guest(vmid))
         await clock.pass_turn()  # judging many guests against many nodes takes a while
-    cluster = reader.cluster
-    needs_storage = choices.wanted.get("backup", True)
-    storages = [backup_storage(guest, cluster, choices) if needs_storage else None for guest in guests]
-    asked: dict[str, set[str]] = {guest.node: set() for guest in guests}
-    for guest, storage in zip(guests, storages, strict=True):
-        if storage is not None:
+    cluster, needs_storage = reader.cluster, choices.wanted.get("backup", True)
+    # Any node may get a replica or a second copy, so all tell their space.
+    asked: dict[str, set[str]] = {node: set() for node in (*cluster.memory, *(each.node for each in guests))}
+    for guest in guests if needs_storage else ():
+        for storage in _possible_storages(guest, cluster, choices):
             for node in _nodes_to_list(guest, storage, cluster):
-                asked.setdefault(node, set()).add(storage.id)
+                asked[node].add(storage.listed_as)
     answers = await asyncio.gather(*(_survey(ctx, node, vmids, names) for node, names in asked.items()))
     surveys = dict(zip(asked, answers, strict=True))
+    cluster = reader.with_rooms({node: each for node, each in surveys.items() if isinstance(each, Survey)})
+    storages = [backup_storage(guest, cluster, choices) if needs_storage else None for guest in guests]
     surveyed = [_with_surveys(*each, surveys) for each in zip(guests, storages, strict=True)]
     found = {row["vmid"]: findings_of(row) for row in await verdicts_of(ctx, vmids)}
     judged = [replace(guest, findings=found.get(guest.config.vmid, {})) for guest in surveyed]
@@ -104,6 +109,16 @@ async def verdicts_of(ctx: Context, vmids: Sequence[int]) -> list[VerdictRow]:
     return [row_of(found[vmid], may) for vmid in vmids if vmid in found]
 
 
+def _possible_storages(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Storage]:
+    """Only the survey tells whether a directory can get a restic storage, and so which one is the best."""
+    if choices.is_incremental and not choices.storage and guest.backup_job is None:
+        local = [storage for storage in guest.storages if not storage.is_shared]
+    else:
+        local = [storage for storage in guest.storages if storage.id == choices.storage]
+    best = backup_storage(guest, cluster, choices)
+    return [] if best is None else [best] if best.is_shared else [best, *local]
+
+
 def _nodes_to_list(guest: GuestFacts, storage: Storage, cluster: ClusterFacts) -> list[str]:
     """A new job follows its guest. So it may also prune the backups on another node's local storage."""
     return [guest.node] if storage.is_shared or guest.backup_job else [guest.node, *cluster.memory]
@@ -132,31 +147,22 @@ async def _survey(ctx: Context, node: str, vmids: Sequence[int], storages: set[s
 def _with_surveys(
     guest: GuestFacts, storage: Storage | None, surveys: Mapping[str, Survey | Obstacle]
 ) -> GuestFacts:
-    own, vmid, name = surveys[guest.node], guest.config.vmid, storage.id if storage else ""
+    own, vmid, name = surveys[guest.node], guest.config.vmid, storage.listed_as if storage else ""
     if isinstance(own, Obstacle):
         return replace(guest, absence=own)
     found = own.storages.get(name, StorageSurvey())
     answers = [own] if storage is None or storage.is_shared else surveys.values()
     listed = [each.storages[name] for each in answers if isinstance(each, Survey) and name in each.storages]
     backups = [backup for each in listed for backup in each.backups if backup.vmid == vmid]
+    if storage is not None and storage.is_new:  # those are the backups of its directory
+        backups = []
     data_bytes = own.data_bytes.get(str(vmid), 0)
     holders = storage.nodes if storage is not None and not storage.is_shared else ()
     unlisted = [node for node in holders if not _has_listed(surveys.get(node), name)]
-    statuses = {
-        node: each.storages[name].status
-        for node, each in surveys.items()
-        if isinstance(each, Survey) and name in each.storages
-    }
     surveyed = Surveyed(
-        vmid in own.running,
-        data_bytes,
-        found.status,
-        found.error,
-        backups,
-        unlisted,
-        statuses,
+        vmid in own.running, data_bytes, own.compressed_bytes.get(str(vmid)), found.error, backups, unlisted,
         own.disk_bytes,
-    )
+    )  # fmt: skip
     return replace(guest, surveyed=surveyed)
 
 
@@ -193,16 +199,43 @@ class _Reader:
             qcow2_storages=frozenset(
                 entry.id for entry in self._entries if self._replica_format(entry.id) == "qcow2"
             ),
-            statuses={
-                (node, each.storage): StorageStatus(
-                    total=each.maxdisk, used=each.disk, avail=each.maxdisk - each.disk
-                )
-                for node, records in self._published.items()
-                for each in records
-            },
+            has_places=node_versions(store).all_have(BACKUP_PLACES),
+            storage_ids=frozenset(entry.id for entry in self._entries),
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
             self.cluster = replace(self.cluster, ha=ctx.service(Prospects).facts())
+
+    def with_rooms(self, surveys: Mapping[str, Survey]) -> ClusterFacts:
+        """Returns the cluster's facts with the nodes' space. What a survey lacks is as last published."""
+        found = {
+            (node, each.storage): RoomSurvey(
+                status=StorageStatus(total=each.maxdisk, used=each.disk, avail=each.maxdisk - each.disk)
+            )
+            for node, records in self._published.items()
+            for each in records
+        }
+        for node, survey in surveys.items():  # older nodes tell only the space of the storages in question
+            listed = survey.storages.items()
+            found |= {(node, name): RoomSurvey(status=each.status) for name, each in listed if each.status}
+            found |= {(node, name): room for name, room in survey.rooms.items()}
+        entries, rooms = {entry.id: entry for entry in self._entries}, dict[Place, Room]()
+        for (node, name), room in found.items():
+            if (entry := entries.get(name)) is not None:
+                pool = name if entry.shared else f"{node} {room.file_system or name}"
+                rooms[node, name] = Room(
+                    room.status, pool, entry.holds_disks, room.growth_bytes, room.largest_bytes
+                )
+        return replace(
+            self.cluster,
+            rooms=rooms,
+            without_restic=frozenset(node for node, survey in surveys.items() if not survey.has_restic),
+            without_dump=frozenset(
+                name
+                for survey in surveys.values()
+                for name, room in survey.rooms.items()
+                if room.file_system and not room.has_dump
+            ),
+        )
 
     def guest(self, vmid: int) -> GuestFacts:
         """Returns a guest's facts, except those that only its node knows."""
@@ -262,8 +295,21 @@ class _Reader:
         return [
             Storage(
                 entry.id, entry.shared, issubclass(entry.kind, BackupStorage), entry.id not in silent,
-                tuple(filter(entry.available_on, nodes)),
+                tuple(filter(entry.available_on, nodes)), base=self._base_of(entry),
+                repository=_repository_in(entry), only_nodes=",".join(sorted(entry.nodes)),
             )
             for entry in self._taking_backups(node)
             if is_visible(self._ctx, entry.id)
         ]  # fmt: skip
+
+    def _base_of(self, entry: StorageEntry) -> str:
+        """Returns the directory storage in which a restic storage lies, or ""."""
+        repository = entry.options.get("repository") if entry.type == "restic" else None
+        bases = (each.id for each in self._entries if repository and _repository_in(each) == repository)
+        return next(bases, "")
+
+
+def _repository_in(entry: StorageEntry) -> str:
+    """Returns the folder for a restic repository in a local directory storage, or "" for other storages."""
+    is_local_directory = entry.type in ("dir", "btrfs") and not entry.shared
+    return str(PurePosixPath(entry.path, RESTIC_FOLDER)) if is_local_directory else ""

@@ -45,7 +45,7 @@ class Steps:
     async def take(self, ctx: Context, vmid: int, step: Step) -> Taken:
         """Take a step, or start its task. Raises ``KvorumError``, also if the caller lacks a right."""
         manager, node = ctx.service(GuestManager), ctx.store.node
-        if step.kind not in ("enable-ha", "keep", "schedule"):
+        if step.kind not in ("enable-ha", "keep", "add-storage", "schedule"):
             manager.registry.file(vmid)  # the error says where the guest has gone
         match step.kind:
             case "add-job":
@@ -62,6 +62,8 @@ class Steps:
                 return await self._manage(ctx, vmid)
             case "keep":
                 return await self._keep(ctx, vmid, step)
+            case "add-storage":
+                return await self.call(ctx, "POST", "/storage", {**step.settings, "must-work": 1})
             case "schedule":
                 return await self._schedule(ctx, vmid, step)
             case "back-up":

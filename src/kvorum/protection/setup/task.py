@@ -15,6 +15,7 @@ from typing import Any, cast
 
 import msgspec
 
+from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import detail, result
@@ -22,8 +23,8 @@ from kvorum.ha.status.reports import CRM, LRM
 from kvorum.interface import Context, Peers, TaskLog, Work, on_behalf_of, plain
 from kvorum.protection import wording
 from kvorum.protection.methods.verdicts import VerdictRow
-from kvorum.protection.setup.history import NEWEST
-from kvorum.protection.setup.model import PARTS, Choices, GuestPlan, Part, Plan, Step
+from kvorum.protection.setup.budget import NEWEST
+from kvorum.protection.setup.model import PARTS, RESTIC_SUFFIX, Choices, GuestPlan, Part, Plan, Step
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old, verdicts_of
 from kvorum.protection.setup.steps import Taken
 from kvorum.protection.verdict import Code, Level, worst
@@ -48,11 +49,16 @@ def check(plan: Plan, choices: Choices) -> None:
                 raise PermissionDenied(obstacle.message)
     if choices.prune_existing is None and (asked := [guest for guest in plan.guests if guest.at_risk]):
         counts = ", ".join(f"{len(guest.at_risk)} of {guest.label}" for guest in asked)
+        rules = _settings(asked[0])["prune-backups"]
         message = (
-            f"the job's retention ({choices.retention}) would in time remove backups that exist already "
+            f"the job's retention ({rules}) would in time remove backups that exist already "
             f"({counts}); allow that with 1, or choose 0 to mark them as protected"
         )
         raise ParameterError({"prune-existing": message})
+
+
+def _settings(guest: GuestPlan) -> dict[str, str]:
+    return {key: value for step in guest.steps() for key, value in step.settings.items()}
 
 
 class Protecting:
@@ -137,8 +143,9 @@ class Protecting:
                     log.warn(f"{start}: {reason}; '--{name} 1' sets it up anyway")
                 elif part.state == "broken" and not guest.steps():  # a step of another part may mend it
                     log.warn(f"{start} that works now; 'pvecm protection {guest.vmid}' says why")
-                about = f"{guest.label}: " if name == "replica" else ""  # these differ from guest to guest
-                cautions.update(about + each.message for each in part.warnings if part.state == "chosen")
+                for each in part.warnings if part.state == "chosen" else ():
+                    is_own = name == "replica" or each.shortage  # these differ from guest to guest
+                    cautions[f"{guest.label}: {each.message}" if is_own else each.message] += 1
             if not guest.steps():
                 log.line(f"{guest.label}: nothing to do")
         for message in cautions:
@@ -165,6 +172,9 @@ class Protecting:
         """Take a part's steps, except for its tests. Returns those."""
         async with self._preparing:
             steps = await self._steps_now(guest, part)
+            if steps and steps[0].kind == "add-storage":
+                await self._take(guest, steps[0], log)
+                steps = await self._steps_now(guest, part)  # the storage's folder may have had backups
             for step in (step for step in steps if step.kind not in _COPIES):
                 await self._take(guest, step, log)
         for step in (step for step in steps if step.kind in _COPIES and step.kind != "test"):
@@ -172,18 +182,25 @@ class Protecting:
         return [step for step in steps if step.kind == "test"]
 
     async def _steps_now(self, guest: GuestPlan, part: Part) -> list[Step]:
-        """Returns the steps that a part still needs, with the first plan's target, storage and rules."""
-        settings = {key: value for step in guest.steps() for key, value in step.settings.items()}
+        """Returns the steps that a part still needs, with the first plan's nodes, storage and rules."""
+        settings, kinds = _settings(guest), {step.kind for step in guest.steps()}
+        storage, adds = settings.get("storage", ""), "add-storage" in kinds
+        second = settings.get("second-node", AUTO)
         choices = replace(
-            self._choices, wanted={name: name == part for name in PARTS},
-            target=settings.get("target", ""), storage=settings.get("storage", ""),
-            prune_points=settings.get("prune-points", NEWEST),
+            self._choices, wanted={name: name == part for name in PARTS}, is_settled=True,
+            target=settings.get("target", ""), prune_points=settings.get("prune-points", NEWEST),
+            storage=storage.removesuffix(RESTIC_SUFFIX) if adds else storage, is_incremental=adds,
+            retention=settings.get("prune-backups", ""), second_node="" if second == AUTO else second,
+            tests="test" in kinds or "restore-test" in settings,
         )  # fmt: skip
         plan = await plan_for(self._ctx, [guest.vmid], choices)
         check(plan, choices)
         now = plan.guests[0].part(part)
         if now.obstacle is not None:
             raise KvorumError(f"no {_NAMES[part]}: {now.obstacle.message}")
+        # The retention was chosen for incremental backups.
+        if full := [each.message for each in now.warnings if each.code.startswith("full-by-")]:
+            raise KvorumError(f"no {_NAMES[part]}: the plan has changed, so that {full[0]}")
         return now.steps
 
     async def _take(self, guest: GuestPlan, step: Step, log: TaskLog) -> None:

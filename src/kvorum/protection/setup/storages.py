@@ -1,0 +1,88 @@
+"""Chooses the storage for a guest's backups, or a new one for incremental backups. Does no I/O."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage
+from kvorum.protection.setup.model import (
+    RESTIC_SUFFIX,
+    Caution,
+    Choices,
+    Step,
+    WarningCode,
+)
+
+
+def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> Storage | None:
+    """Returns the storage of the guest's job, or else the one for its new job. Needs no ``surveyed``."""
+    storages = ranked(guest, cluster, choices)
+    if guest.backup_job:
+        return next((each for each in storages if each.id == guest.backup_job.options.get("storage")), None)
+    storage = next((each for each in storages if choices.storage in ("", each.id)), None)
+    if storage is None or not choices.is_incremental:
+        return storage
+    incremental = incremental_in(guest, cluster, storage)
+    return incremental if isinstance(incremental, Storage) else storage
+
+
+def ranked(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Storage]:
+    """Returns the storages for the guest's backups. The further one is from the disks, the better."""
+
+    def rank(storage: Storage) -> tuple[bool, bool, bool, bool, bool, bool, str]:
+        is_forbidden = not cluster.may(f"/storage/{storage.id}", "Datastore.AllocateSpace")
+        stays_full = choices.is_incremental and isinstance(incremental_in(guest, cluster, storage), Caution)
+        return (
+            is_forbidden,
+            not storage.answers,
+            not storage.is_shared,
+            stays_full,
+            has_disks(guest, storage),
+            choices.is_incremental and not storage.deduplicates,
+            storage.id,
+        )
+
+    return sorted(guest.storages, key=rank)
+
+
+def has_disks(guest: GuestFacts, storage: Storage) -> bool:
+    disks, name = guest.config.disks.values(), storage.base or storage.id
+    return any(disk.volume and disk.volume.storage == name and not disk.is_cdrom for disk in disks)
+
+
+def incremental_in(guest: GuestFacts, cluster: ClusterFacts, storage: Storage) -> Storage | Caution:
+    """Returns the storage that takes incremental backups in the place of ``storage``, or why none does."""
+    if storage.deduplicates:
+        return storage
+    if not storage.repository or storage.id in cluster.without_dump:
+        reason = "storage '{}' is no local directory with a folder 'dump'; add a restic storage yourself"
+        return _full("full-by-kind", reason, storage.id)
+    if not cluster.has_places:
+        return _full("full-by-version", "some nodes lack Kvorum {}; upgrade them", "0.6")
+    if lacking := sorted(cluster.without_restic.intersection((guest.node, *storage.nodes))):
+        return _full("full-by-program", "restic is missing on {}; install it there", ", ".join(lacking))
+    id = storage.id + RESTIC_SUFFIX
+    new = replace(storage, id=id, deduplicates=True, base=storage.id, is_new=True)
+    restic = next((each for each in guest.storages if each.base == storage.id), new)
+    rights = [(f"/storage/{restic.id}", "Datastore.AllocateSpace")]
+    rights += [("/storage", "Datastore.Allocate")] if restic.is_new else []
+    for path, privilege in rights:
+        if not cluster.may(path, privilege):
+            return _full("full-by-right", f"you lack {{}} on {path}", privilege)
+    if restic.is_new and id in cluster.storage_ids:
+        return _full("full-by-name", "storage '{}' exists, but is disabled or lies elsewhere", id)
+    return restic
+
+
+def _full(code: WarningCode, reason: str, value: str) -> Caution:
+    message = f"the backups are full archives, because {reason.replace('{}', value)}"
+    return Caution(code=code, message=message, value=value)
+
+
+def adding(guest: GuestFacts, storage: Storage) -> Step:
+    settings = {"storage": storage.id, "type": "restic", "repository": storage.repository}
+    settings |= {"own-password": "1", "restrict-deletion": "1"}
+    settings |= {"nodes": storage.only_nodes} if storage.only_nodes else {}
+    text = f"add the storage {storage.id} for incremental backups"
+    nodes = [guest.node] if storage.only_nodes else []  # the node that adds a storage tests it
+    return Step(kind="add-storage", text=text, nodes=nodes, settings=settings)
