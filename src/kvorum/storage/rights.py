@@ -14,7 +14,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.interface import Context
 from kvorum.storage import identities, names, prune
 from kvorum.storage.errors import NoVolume
-from kvorum.storage.model import Volume
+from kvorum.storage.model import RESTRICT_DELETION, Volume
 
 BACKUP = "VM.Backup"
 _RESTORE = ", who can restore it for you (qmrestore with --pool) or delete it"
@@ -96,9 +96,10 @@ async def find_backup(ctx: Context, volume: VolumeId) -> Volume | None:
 
 
 async def require_backup(ctx: Context, volume: VolumeId) -> None:
-    """Raise ``PermissionDenied`` unless the caller may read, change and remove a backup.
+    """Raise ``PermissionDenied`` unless the caller may read and change a backup.
 
-    Any other volume needs ``Datastore.Allocate``. Also raises ``StorageError``.
+    Any other volume needs ``Datastore.Allocate``. A removal also needs ``require_deletion``. Also raises
+    ``StorageError``.
     """
     storage, parsed = f"/storage/{volume.storage}", prune.parse_backup_name(str(volume))
     if _manages(ctx, volume.storage):
@@ -125,6 +126,24 @@ async def require_backup(ctx: Context, volume: VolumeId) -> None:
         is_own = identity is not None and identity.owns_backup(None)
     if not is_own:
         raise refusal_of_earlier(ctx, vmid, f"'{volume}'", f"{storage}, Datastore.Allocate", _RESTORE)
+
+
+def may_delete(ctx: Context, storage: str) -> bool:
+    """Returns whether a storage lets the caller delete and unpin the backups that the caller may use."""
+    from kvorum.storage.storages import Storages  # pveproxy imports this module too
+
+    entries = ctx.service(Storages).config().entries
+    is_restricted = any(entry.flag(RESTRICT_DELETION.key) for entry in entries if entry.id == storage)
+    return not is_restricted or _manages(ctx, storage)
+
+
+def require_deletion(ctx: Context, storage: str) -> None:
+    """Raise ``PermissionDenied`` unless ``may_delete`` is true."""
+    if not may_delete(ctx, storage):
+        raise PermissionDenied(
+            f"Permission check failed (/storage/{storage}, Datastore.Allocate): storage '{storage}' has "
+            f"'{RESTRICT_DELETION.key}'; ask an administrator to delete or unprotect its backups"
+        )
 
 
 def _manages(ctx: Context, storage: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import Literal
 
 import msgspec
@@ -155,9 +155,16 @@ def of_copies(rows: Sequence[CopyRow], config: GuestConfig | None) -> list[Entry
 
 
 def of_backups(
-    found: Iterable[tuple[Place, Volume]], home: str, type: GuestType | None, detaches: Sequence[str] = ()
+    found: Iterable[tuple[Place, Volume]],
+    home: str,
+    type: GuestType | None,
+    detaches: Sequence[str] = (),
+    restricted: Container[str | None] = (),
 ) -> list[Entry]:
-    """Returns one entry for each backup, with all its places. ``home`` is the guest's node."""
+    """Returns one entry for each backup, with all its places.
+
+    ``home`` is the guest's node. ``restricted`` has the storages on which the caller may not delete.
+    """
     copies: dict[Backup, list[tuple[Place, Volume]]] = {}
     for place, volume in found:
         if (backup := backup_of(volume)) is not None:
@@ -174,9 +181,10 @@ def of_backups(
             for place, v in group
         ]
         actions: list[Action] = ["clone", "files"] if is_earlier else ["go-back", "clone", "files"]
+        stays = all(place.protected or place.storage in restricted for place in places)
         entry = Entry(
             id=id, kind="backup", time=min(volume.ctime for volume in volumes), places=places,
-            actions=actions if all(place.protected for place in places) else [*actions, "delete"],
+            actions=actions if stays else [*actions, "delete"],
             size=volumes[0].size, notes=next((each.notes for each in volumes if each.notes), None),
             earlier=is_earlier or None, detaches=list(detaches) or None,
         )  # fmt: skip

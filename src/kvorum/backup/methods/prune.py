@@ -84,6 +84,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     )  # fmt: skip
     if not may_prune_guest:
         ctx.require(acl_path, "Datastore.Allocate")
+    rights.require_deletion(ctx, p.storage)
     rules = _rules(ctx, p)
     ctx.service(Storages).get(p.storage)
     pruner = ctx.service(Pruner)

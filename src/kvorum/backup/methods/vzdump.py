@@ -50,7 +50,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.decode import Decoder
-from kvorum.storage import Storages
+from kvorum.storage import Storages, rights
 from kvorum.store import Store, restore_marker
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.log_file import one_line
@@ -59,6 +59,7 @@ from kvorum.vm.cloudinit.settings import MASK
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
 _PASSWORD = re.compile(r"^([ \t]*cipassword[ \t]*:[ \t]*).*", re.MULTILINE)
+_UNPRUNED = "this run prunes nothing on storage '{}', because that needs Datastore.Allocate there"
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir", "job-id")
 _ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
@@ -119,6 +120,10 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         merged["remove"] = False
     options = BackupOptions.of(merged, os.cpu_count() or 1)
     options = _with_allowed_scratch(ctx, options, requested)
+    unmanaged = (
+        each for each in options.storages if not ctx.allowed(f"/storage/{each}", "Datastore.Allocate")
+    )
+    options = replace(options, unmanaged=tuple(unmanaged))
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in requested:
@@ -144,6 +149,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         remarks = await asyncio.to_thread(ctx.service(DefaultsFile).ignored)
         remarks += [] if p.maxfiles is None else [MAXFILES.format(p.maxfiles)]
         remarks += [f"no backup is pruned {restore_marker.UNTIL}"] if is_paused else []
+        remarks += [_UNPRUNED.format(each) for each in options.unmanaged if not rights.may_delete(ctx, each)]
         for message in remarks:
             log.line(f"INFO: {message}")
         try:

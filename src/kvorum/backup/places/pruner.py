@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import time
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
@@ -21,6 +22,7 @@ from kvorum.interface import Peers, TaskLog
 from kvorum.storage import StorageError, Storages, Volume, pins, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.identities import ORIGINAL
+from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
@@ -94,7 +96,7 @@ class Pruner:
             log.line(detail(f"prune older backups with retention: {rules}"))
         found = await asyncio.gather(*(self._of_guest(places, subject, first) for places, _ in scopes))
         sides = [Side(copies, rules) for copies, (_, rules) in zip(found, scopes, strict=True)]
-        coming, removed = datetime.datetime.now() if beforehand else None, 0
+        coming, removed = datetime.datetime.fromtimestamp(time.time()) if beforehand else None, 0
         for copy in retention.expired(sides, keeps_tested=options.keeps_tested, coming=coming):
             where = f" on {copy.place.node}" * (copy.place.node != first.node)
             if self.is_being_read(copy):
@@ -120,6 +122,8 @@ class Pruner:
             return {}
         with contextlib.suppress(KvorumError, ValueError):  # an unusable storage is not pruned
             entry = self._storages.config().get(storage)
+            if storage in options.unmanaged and entry.flag(RESTRICT_DELETION.key):
+                return {}
             if isinstance(kind := self._storages.open(entry), Backups) and kind.keeps_all:
                 return {}
             if options.offsite is not None and storage == options.offsite.storage:

@@ -76,6 +76,14 @@ class BackupOptions:
     """Whether the run prunes in any place."""
     keeps_tested: bool = False
     """Whether the newest backup that has passed its test stays."""
+    unmanaged: tuple[str, ...] = ()
+    """The storages on which the run's user lacks ``Datastore.Allocate``."""
+
+    @property
+    def storages(self) -> list[str]:
+        """The storages of all places, each once."""
+        names = (self.storage, *(each.storage for each in self.further))
+        return [name for name in dict.fromkeys(names) if name]
 
     @property
     def further(self) -> list[Second]:

@@ -232,14 +232,19 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     """Change the notes or the protection of a backup. Other volumes have neither."""
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
+    protected = p.protected
+    if protected is False and not rights.may_delete(ctx, volume.storage):
+        if (backup := await rights.find_backup(ctx, volume)) is not None and backup.protected:
+            rights.require_deletion(ctx, volume.storage)
+        protected = None  # a client may send back what it has read
     storages = ctx.service(Storages)
     storages.volumes.check_unfrozen(volume, "changed")
     kind = storages.of(volume)
-    await Backups.of(kind).annotate(volume, p.notes, p.protected)
-    if p.protected is not None:
+    await Backups.of(kind).annotate(volume, p.notes, protected)
+    if protected is not None:
         storages.volumes.note_changed_backups(kind.id)
         with contextlib.suppress(KvorumError):  # the next listing records the pin
-            await pins.note_one(ctx.store, kind.entry, str(volume), is_pinned=p.protected)
+            await pins.note_one(ctx.store, kind.entry, str(volume), is_pinned=protected)
 
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)
@@ -301,6 +306,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     """
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
+    rights.require_deletion(ctx, volume.storage)
     if p.force and not ctx.identity.is_root:
         raise PermissionDenied("only root@pam may set 'force'; detach the disk from its VM instead")
     storages = ctx.service(Storages)
