@@ -38,6 +38,7 @@ from kvorum.interface import (
     Route,
     Router,
     Services,
+    Streamed,
     TaskLog,
     ViewerFile,
     WebSocket,
@@ -165,6 +166,14 @@ async def echo_socket(ctx: Context, p: Echo) -> WebSocketHandler:
     return handle
 
 
+async def endless_file(ctx: Context, p: Echo) -> Streamed:
+    async def pieces() -> AsyncIterator[bytes]:
+        yield b"start"
+        await asyncio.Event().wait()
+
+    return Streamed("file", None, pieces(), lambda: None)
+
+
 class SpiceChannel(Parameters):
     node: NodeName
     vmid: int
@@ -216,6 +225,7 @@ TEST_METHODS = (
         websocket=True,
     ),
     _method("GET", "/nodes/{node}/picture", picture, PicturePath, result=Download[dict[str, str]]),
+    _method("GET", "/nodes/{node}/endless", endless_file, Echo, result=Streamed),
     _method("GET", "/nodes/{node}/parrot", echo_socket, Echo, websocket=True),
     _method(
         "POST",

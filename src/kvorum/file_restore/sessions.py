@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
 
 import msgspec
 
@@ -22,11 +23,17 @@ from kvorum.file_restore.reader.protocol import Answer, Begin, End, Entry, Form,
 from kvorum.file_restore.readers import Readers
 from kvorum.file_restore.sources import NEED_THE_DISKS, Source
 from kvorum.guests.gate import Kind, Operation, Participant
+from kvorum.interface import ROOT
 
 IDLE_S = 300.0
 ANSWER_S = 600.0
 """How long a reader that has opened its source may take for one request."""
-MAX_SESSIONS, MAX_TRANSFERS = 4, 16
+MAX_SESSIONS = 4
+"""Root gets one more if others keep all of them busy."""
+MAX_SESSIONS_OF_USER = 2
+"""This does not apply to root."""
+MAX_TRANSFERS = 16
+"""The limit for one user in one session."""
 END_S = 15.0
 """How long all operations together wait for a session to end."""
 
@@ -40,6 +47,12 @@ class Transfer(msgspec.Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
+def _user_of(source: Source) -> str:
+    """Returns whose limits a request counts for. Tokens count for their user, but none counts as root."""
+    identity = source.ctx.identity
+    return identity.name if identity.user == ROOT else identity.user
+
+
 class _Session:
     """One task opens the source, passes the requests to the reader in turn, and closes the source."""
 
@@ -48,6 +61,8 @@ class _Session:
         self.used_at = clock.now()
         self.waiting = 0
         self.transfers: dict[str, contextlib.ExitStack] = {}
+        self.uses = Counter[str]()
+        """Has each user who holds the session, with the number of their requests and transfers under way."""
         self.failure: Exception | None = None
         self._requests = asyncio.Queue[tuple[Request, asyncio.Future[Answer]]]()
         self._given_up_at: float | None = None
@@ -56,7 +71,15 @@ class _Session:
 
     @property
     def is_busy(self) -> bool:
-        return bool(self.transfers or self.waiting)
+        return any(self.uses.values())
+
+    @contextlib.contextmanager
+    def used_by(self, user: str) -> Iterator[None]:
+        self.uses[user] += 1
+        try:
+            yield
+        finally:
+            self.uses[user] -= 1
 
     async def until_open(self, wait_s: float) -> None:
         await self._wait(self._opened, wait_s)
@@ -139,15 +162,17 @@ class Sessions(Participant):
 
     async def entries(self, source: Source, path: bytes, wait_s: float) -> list[Entry]:
         """List a folder."""
-        await (session := self._session_of(source)).until_open(wait_s)
-        return (await session.ask(List(path))).entries
+        with (session := self._session_of(source)).used_by(_user_of(source)):
+            await session.until_open(wait_s)
+            return (await session.ask(List(path))).entries
 
     async def begin(self, source: Source, path: bytes, form: Form, wait_s: float) -> Transfer:
         """Begin a transfer. The caller must ``end`` it."""
-        session, id = self._session_of(source), secrets.token_hex(8)
-        if len(session.transfers) >= MAX_TRANSFERS:
-            raise KvorumError(f"{MAX_TRANSFERS} downloads are under way already; wait for one of them")
+        session, id, user = self._session_of(source), secrets.token_hex(8), _user_of(source)
+        if session.uses[user] >= MAX_TRANSFERS:
+            raise KvorumError(f"you have {MAX_TRANSFERS} downloads from this source; wait for one of them")
         session.transfers[id] = hold = contextlib.ExitStack()
+        hold.enter_context(session.used_by(user))
         try:
             hold.enter_context(source.in_transfer())
             await session.until_open(wait_s)
@@ -184,21 +209,46 @@ class Sessions(Participant):
             await asyncio.gather(*(each.give_way(True) for each in own))
 
     def _session_of(self, source: Source) -> _Session:
-        alive = [each for each in self._sessions if each.failure is None]
-        for session in alive:
-            if (session.source.name, session.source.version) == (source.name, source.version):
-                return session
-        if len(alive) >= MAX_SESSIONS:
-            oldest = min(alive, key=lambda each: (each.is_busy, each.used_at))
-            if oldest.is_busy:
-                raise KvorumError(
-                    f"the node reads files from {MAX_SESSIONS} sources already; try again later"
-                )
-            oldest.stop("others were opened")
-        self._sessions.append(session := _Session(source, self._readers))
-        session.task.add_done_callback(lambda _: self._sweeper.wake())
-        self._sweeper.wake()
+        user, key = _user_of(source), (source.name, source.version)
+        session = next((e for e in self._alive() if (e.source.name, e.source.version) == key), None)
+        if user != ROOT and (session is None or user not in session.uses):
+            self._keep_to_limit(user)
+        if session is None:
+            self._make_room(user)
+            self._sessions.append(session := _Session(source, self._readers))
+            session.task.add_done_callback(lambda _: self._sweeper.wake())
+            self._sweeper.wake()
         return session
+
+    def _alive(self) -> list[_Session]:
+        """Returns the sessions that have not ended, the least recently used first."""
+        return sorted((e for e in self._sessions if e.failure is None), key=lambda each: each.used_at)
+
+    def _keep_to_limit(self, user: str) -> None:
+        """Take an idle session from a user who wants one too many."""
+        if len(own := [each for each in self._alive() if user in each.uses]) < MAX_SESSIONS_OF_USER:
+            return
+        if (idle := next((each for each in own if not each.uses[user]), None)) is None:
+            raise KvorumError(
+                f"you read files from {MAX_SESSIONS_OF_USER} sources on this node already; wait for one of "
+                "your downloads, or cancel it"
+            )
+        del idle.uses[user]
+        if not idle.uses:
+            idle.stop("others were opened")
+
+    def _make_room(self, user: str) -> None:
+        """End idle sessions until another one may begin."""
+        alive = self._alive()
+        busy, idle = [e for e in alive if e.is_busy], [e for e in alive if not e.is_busy]
+        users = sorted({name for each in busy for name, count in each.uses.items() if count})
+        if len(busy) >= MAX_SESSIONS and (user != ROOT or ROOT in users):
+            advice = f"end a download of {', '.join(users)}" if user == ROOT else "ask an administrator"
+            raise KvorumError(
+                f"the node reads files from {len(busy)} sources already; try again later, or {advice}"
+            )
+        for each in idle[: max(0, len(alive) + 1 - MAX_SESSIONS)]:
+            each.stop("others were opened")
 
     async def _end_idle(self) -> float | None:
         """An ended session stays for a while if it has transfers, so that they learn the reason."""

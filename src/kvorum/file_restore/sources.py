@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import CONFIG
@@ -36,7 +36,10 @@ from kvorum.qemu.transport.serving import serve_locally
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.prune import is_of_container
-from kvorum.storage.rights import BACKUP
+from kvorum.storage.rights import BACKUP, require_backup
+
+if TYPE_CHECKING:
+    from kvorum.replication.copies.survey import KeptCopy
 
 GiveWay = Callable[[bool], Awaitable[None]]
 """Ends the reading: in any case if the argument is true, and otherwise unless a transfer is under way."""
@@ -69,6 +72,9 @@ class Source(ABC):
     async def open(self, stack: contextlib.AsyncExitStack, readers: Readers, give_way: GiveWay) -> Reader:
         """Hold the source and run its reader until ``stack`` closes. Raises like ``Readers``."""
 
+    async def require_rights(self) -> None:  # noqa: B027
+        """Raise ``PermissionDenied`` unless the caller may still read the source. Raises ``StorageError``."""
+
     def check(self) -> None:  # noqa: B027
         """Raise ``KvorumError`` if what was just read may be wrong, because the source has gone."""
 
@@ -87,9 +93,7 @@ async def find(ctx: Context, name: Name, parameter: str = "volume") -> Source:
         raise ParameterError({"volume": "give either 'volume', or 'vmid' with one of 'snapshot' and 'copy'"})
     ctx.require(f"/vms/{name.vmid}", BACKUP)
     source = _snapshot(ctx, name.vmid, name.snapshot) if name.snapshot else await _copy(ctx, name.vmid, name)
-    for volume, _ in source.volumes.values():
-        if not ctx.allowed(path := f"/storage/{volume.partition(':')[0]}", "Datastore.Allocate"):
-            ctx.require(path, "Datastore.AllocateSpace")
+    await source.require_rights()
     return source
 
 
@@ -104,6 +108,10 @@ async def _version_of(file: Path, name: str) -> Hashable:
 @dataclass(frozen=True)
 class _Backup(Source):
     archive: Archive
+
+    async def require_rights(self) -> None:
+        if not self.ctx.identity.is_root:  # only root's volume may be a path
+            await require_backup(self.ctx, VolumeId.parse(str(self.name.volume)))
 
     def in_transfer(self) -> contextlib.AbstractContextManager[None]:
         return self.ctx.service(Storages).volumes.backup_readers.reading(str(self.name.volume), is_busy=True)
@@ -145,6 +153,12 @@ class _Disks(Source):
     config: GuestConfig
     volumes: Mapping[str, tuple[str, str]]
     """Maps each disk's key to its volume, and to the snapshot that has the data, or "" for none."""
+
+    async def require_rights(self) -> None:
+        self.ctx.require(f"/vms/{self.name.vmid}", BACKUP)
+        for volume, _ in self.volumes.values():
+            if not self.ctx.allowed(path := f"/storage/{volume.partition(':')[0]}", "Datastore.Allocate"):
+                self.ctx.require(path, "Datastore.AllocateSpace")
 
     async def open(self, stack: contextlib.AsyncExitStack, readers: Readers, give_way: GiveWay) -> Reader:
         running = self.ctx.service(GuestManager).gate.busy(self.config.vmid)
@@ -188,15 +202,21 @@ def _snapshot(ctx: Context, vmid: int, name: str) -> _Disks:
 
 @dataclass(frozen=True)
 class _Copy(_Disks):
-    job: str
+    copy: KeptCopy
+
+    async def require_rights(self) -> None:
+        from kvorum.replication.copies import rights
+
+        rights.require(self.ctx, self.config.vmid, self.copy, BACKUP)
+        await super().require_rights()
 
     async def open(self, stack: contextlib.AsyncExitStack, readers: Readers, give_way: GiveWay) -> Reader:
         from kvorum.replication.copies.recovery import Recoveries
         from kvorum.replication.transfer.target import Receiver
 
         receiver, id = self.ctx.service(Receiver), str(self.name.copy)
-        stack.enter_context(receiver.replicas.holding(self.job, id, give_way))
-        async with receiver.locks[self.job]:  # a run that is just ending may have let the point expire
+        stack.enter_context(receiver.replicas.holding(self.copy.job, id, give_way))
+        async with receiver.locks[self.copy.job]:  # a run that is just ending may have let the point expire
             copy = await self.ctx.service(Recoveries).find(self.config.vmid, id)
         if copy.kind == "last-state" and not self.volumes.items() <= copy.volumes.items():
             raise KvorumError(f"the copy '{id}' has just moved to other volumes; try again")
@@ -220,7 +240,7 @@ async def _copy(ctx: Context, vmid: int, name: Name) -> _Disks:
     own = {key for key, disk in original.config.disks.items() if not is_foreign(vmid, disk)}
     volumes = {key: each for key, each in original.volumes.items() if key in own}
     version = (copy.identity, *volumes.values())
-    return _Copy(ctx, Name(vmid=vmid, copy=copy.id), version, original.config, volumes, copy.job)
+    return _Copy(ctx, Name(vmid=vmid, copy=copy.id), version, original.config, volumes, copy)
 
 
 def _with_files(keys: Collection[str], config: GuestConfig) -> list[str]:

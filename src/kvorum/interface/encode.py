@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import PurePath
@@ -83,6 +83,8 @@ class Streamed:
     pieces: AsyncIterator[bytes]
     close: Callable[[], None]
     """The server calls this in any case, also if the client has left."""
+    check_rights: Callable[[], Awaitable[None]] | None = None
+    """The server calls this every few seconds. Its ``KvorumError`` ends the download."""
 
 
 @dataclass(frozen=True, slots=True)

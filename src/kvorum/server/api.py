@@ -211,7 +211,8 @@ class Api:
         except HandledBy as other:
             return await self._hand_over(request, other, creds, identity, response_format)
         if isinstance(answer.result, Streamed):
-            return await replies.streamed(request, answer.result)
+            recheck = self._access_rechecker(creds, match, identity, parameters)
+            return await replies.streamed(request, answer.result, recheck)
         return replies.result(answer.result, response_format, answer.warnings)
 
     async def _hand_over(
@@ -270,7 +271,7 @@ class Api:
     def _access_rechecker(
         self, creds: Credentials, match: Match, identity: Identity | None, parameters: Pairs
     ) -> Callable[[], None]:
-        """Returns a callback that checks whether an open websocket's user is still logged in and authorised.
+        """Returns a callback that checks that a websocket's or download's user is still authorised.
 
         The callback raises the same errors as ``Caller.authorise``.
         """

@@ -5,9 +5,10 @@ An error's message appears both in the body and in the reason phrase of the stat
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -17,7 +18,10 @@ from multidict import CIMultiDict
 
 from kvorum.core.error_codes import ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.reconciler import until
+from kvorum.core.waiting import until_first
 from kvorum.interface import Download, Streamed, ViewerFile, success, to_json
+from kvorum.server.sockets import RECHECK_INTERVAL_S
 
 log = logging.getLogger(__name__)
 
@@ -112,8 +116,13 @@ def _file(download: Download[object]) -> web.FileResponse:
     return web.FileResponse(Path(download.path), headers=headers)
 
 
-async def streamed(request: web.BaseRequest, file: Streamed) -> web.StreamResponse:
-    """Send a file at the client's pace. An error before its first byte is raised as usual."""
+async def streamed(
+    request: web.BaseRequest, file: Streamed, check_access: Callable[[], None] = lambda: None
+) -> web.StreamResponse:
+    """Send a file at the client's pace. An error before its first byte is raised as usual.
+
+    An error of ``check_access`` ends the download, also while the client does not read.
+    """
     headers, plain_name = _HEADERS.copy(), _safe_filename(file.name.encode("ascii", "replace").decode())
     headers["Content-Type"] = "application/octet-stream"  # a browser must never show a guest's file
     headers["Content-Disposition"] = (
@@ -121,13 +130,26 @@ async def streamed(request: web.BaseRequest, file: Streamed) -> web.StreamRespon
     )
     response = web.StreamResponse(headers=headers)
     response.content_length = file.size
-    try:
+
+    async def recheck() -> None:
+        check_access()
+        if file.check_rights is not None:
+            await file.check_rights()
+
+    async def keep_checking() -> None:
+        await until(recheck, every_s=RECHECK_INTERVAL_S)  # only its error ends this
+
+    async def send() -> None:
         async for piece in file.pieces:
             if request.transport is None or request.transport.is_closing():
                 break
             if piece:
                 await response.prepare(request)
                 await response.write(piece)
+
+    try:
+        for task in await until_first(asyncio.create_task(keep_checking()), asyncio.create_task(send())):
+            task.result()
     except KvorumError as error:
         if not response.prepared:
             raise

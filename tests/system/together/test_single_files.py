@@ -65,11 +65,13 @@ async def extracted(nodes: ThreeNodes, source: str, path: str) -> Path:
     return folder / "files" / path[1:]
 
 
-async def download(nodes: ThreeNodes, node: str, path: str, **source: object) -> Streamed:
+async def download(
+    nodes: ThreeNodes, node: str, path: str, user: str = "root@pam", **source: object
+) -> Streamed:
     daemon = nodes[node].daemon
     await (match := daemon.router.match("GET", f"/kvorum/nodes/{node}/file-restore/download")).load()
     fields = form_fields({**source, "filepath": base64.b64encode(path.encode()).decode()})
-    return await daemon.caller.call(match, Identity("root@pam"), fields)
+    return await daemon.caller.call(match, Identity(user), fields)
 
 
 async def content(file: Streamed) -> bytes:
@@ -87,6 +89,34 @@ def archive(nodes: ThreeNodes, day: int, compress: str = "zst") -> str:
     disks = {"drive-scsi0": bytes([day]) * (3 << 20)}
     write_archive(nodes.root / "shared/dump" / name, "memory: 32\n", disks, compress=compress)
     return f"shared:backup/{name}"
+
+
+async def test_a_download_from_each_source_notices_each_lost_right(nodes: ThreeNodes) -> None:
+    await nodes.create(100, scsi0="local:0.004,format=qcow2")
+    await nodes.run("POST", f"{nodes.vm(100)}/snapshot", {"snapname": "one"})
+    await nodes.replicate(100, "n2")
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "compress": "zstd"})
+    (backup,) = await nodes.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    (point,) = await ids(nodes, 100, "restore-point")
+    await nodes.call("POST", "/access/users", {"userid": "ann@pve"})
+    grants = [
+        {"path": path, "roles": role, "users": "ann@pve"}
+        for path, role in (("/vms/100", "PVEVMUser"), ("/storage/local", "PVEDatastoreUser"))
+    ]
+    for grant in grants:
+        await nodes.call("PUT", "/access/acl", grant)
+    for node, source in (
+        ("n1", {"volume": backup["volid"]}),
+        ("n1", {"vmid": 100, "snapshot": "one"}),
+        ("n2", {"vmid": 100, "copy": point}),
+    ):
+        with contextlib.closing(await download(nodes, node, "/scsi0", "ann@pve", **source)) as file:
+            for grant in grants:
+                await nodes.call("PUT", "/access/acl", grant | {"delete": 1})
+                with pytest.raises(PermissionDenied, match=grant["path"]):
+                    await file.check_rights()
+                await nodes.call("PUT", "/access/acl", grant)
+                await file.check_rights()
 
 
 async def test_a_vms_snapshot_and_restore_point_are_read_and_held(nodes: ThreeNodes) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -11,14 +13,17 @@ from aiohttp.test_utils import RawTestServer
 from driven_clock import elapse, settle
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.file_restore import readers
 from kvorum.file_restore.reader.protocol import Answer, OpenDisks
-from kvorum.file_restore.sessions import END_S, IDLE_S, MAX_SESSIONS, Sessions
+from kvorum.file_restore.sessions import END_S, IDLE_S, MAX_SESSIONS, MAX_TRANSFERS, Sessions
 from kvorum.file_restore.sources import Name, Source
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import Streamed
+from kvorum.interface import Identity, Streamed
 from kvorum.server import replies
+from kvorum.server.sockets import RECHECK_INTERVAL_S
+
+ROOT = SimpleNamespace(identity=Identity("root@pam"))
 
 
 @dataclass(frozen=True)
@@ -43,7 +48,7 @@ async def sessions():
 
 
 async def test_a_source_opens_once_and_closes_when_nobody_asks(sessions: Sessions) -> None:
-    source = Counted(None, Name("a"), 0)
+    source = Counted(ROOT, Name("a"), 0)
     async with source.delay:
         with pytest.raises(KvorumError) as raised:
             await sessions.entries(source, b"/", 0)
@@ -60,7 +65,7 @@ async def test_a_source_opens_once_and_closes_when_nobody_asks(sessions: Session
 
 
 async def test_only_an_idle_source_makes_room_for_another(sessions: Sessions) -> None:
-    further, *sources = (Counted(None, Name("a"), number) for number in range(MAX_SESSIONS + 1))
+    further, *sources = (Counted(ROOT, Name("a"), number) for number in range(MAX_SESSIONS + 1))
     transfers = [await sessions.begin(each, b"/", "zip", 60) for each in sources]
     with pytest.raises(KvorumError, match="sources already"):
         await sessions.entries(further, b"/", 60)
@@ -68,6 +73,82 @@ async def test_only_an_idle_source_makes_room_for_another(sessions: Sessions) ->
     await sessions.entries(further, b"/", 60)
     await settle()
     assert [each for each in sources if "close" in each.events] == [sources[1]]
+
+
+def of(user: str, number: int, token: str | None = None) -> Counted:
+    return Counted(SimpleNamespace(identity=Identity(user, token)), Name("a"), number)
+
+
+async def test_a_user_holds_two_sources_with_all_tokens_and_closes_only_own_ones(sessions: Sessions) -> None:
+    await sessions.entries(others := of("bob@pve", 0), b"/", 60)
+    first, second = of("ann@pve", 1), of("ann@pve", 2, "token")
+    transfers = [await sessions.begin(each, b"/", "zip", 60) for each in (first, second)]
+    for number in (0, 3):
+        with pytest.raises(KvorumError, match="wait for one of your downloads"):
+            await sessions.begin(of("ann@pve", number), b"/", "zip", 60)
+    sessions.end(transfers[1].id)
+    for number in (3, 0, 4, 5, 6):
+        await sessions.entries(of("ann@pve", number), b"/", 60)
+    await settle()
+    assert (others.events, first.events, second.events) == (["open"], ["open"], ["open", "close"])
+
+
+async def test_root_gets_a_source_while_others_keep_all_busy(sessions: Sessions) -> None:
+    busy = [of(user, number) for number, user in enumerate(("ann@pve", "bob@pve") * 2)]
+    for each in busy:
+        await sessions.begin(each, b"/", "zip", 60)
+    for other in (of("cy@pve", 7), of("root@pam", 7, "token")):
+        with pytest.raises(
+            KvorumError, match=r"4 sources already; try again later, or ask an administrator$"
+        ):
+            await sessions.entries(other, b"/", 60)
+    await sessions.entries(idle := of("root@pam", 7), b"/", 60)
+    await sessions.begin(of("root@pam", 8), b"/", "zip", 60)
+    with pytest.raises(KvorumError, match="end a download of ann@pve, bob@pve"):
+        await sessions.entries(of("root@pam", 9), b"/", 60)
+    await settle()
+    assert [each for each in (*busy, idle) if "close" in each.events] == [idle]
+
+
+async def test_one_users_downloads_leave_a_source_open_to_others(sessions: Sessions) -> None:
+    for _ in range(MAX_TRANSFERS):
+        await sessions.begin(of("ann@pve", 0), b"/", "zip", 60)
+    with pytest.raises(KvorumError, match="wait for one of them"):
+        await sessions.begin(of("ann@pve", 0), b"/", "zip", 60)
+    assert await sessions.read((await sessions.begin(of("bob@pve", 0), b"/", "zip", 60)).id) == Answer()
+
+
+@pytest.mark.parametrize("lost", ["login", "right"])
+async def test_a_download_that_nobody_reads_ends_with_its_users_right(lost: str) -> None:
+    closed, revoked = asyncio.Event(), set[str]()
+
+    def check(what: str) -> None:
+        if what in revoked:
+            raise PermissionDenied(what)
+
+    async def check_rights() -> None:
+        check("right")
+
+    async def pieces():
+        for piece in itertools.repeat(bytes(1 << 20)):
+            yield piece
+
+    async def handle(request):
+        file = Streamed("a", None, pieces(), closed.set, check_rights)
+        return await replies.streamed(request, file, lambda: check("login"))
+
+    async with (
+        RawTestServer(handle) as server,
+        aiohttp.ClientSession() as client,
+        client.get(server.make_url("/")) as answer,
+    ):
+        await elapse(2 * RECHECK_INTERVAL_S)
+        assert not closed.is_set()
+        revoked.add(lost)
+        await elapse(RECHECK_INTERVAL_S)
+        await closed.wait()
+        with pytest.raises(aiohttp.ClientError):
+            await answer.read()
 
 
 @pytest.mark.parametrize("ending", ["complete", "fails", "client leaves"])
@@ -108,7 +189,7 @@ async def test_a_failover_waits_only_once_for_readers_that_hang(sessions: Sessio
             return self
 
     for number in range(MAX_SESSIONS):
-        await sessions.entries(Hanging(None, Name(vmid=100, copy="a"), number), b"/", 60)
+        await sessions.entries(Hanging(ROOT, Name(vmid=100, copy="a"), number), b"/", 60)
     try:
         first = asyncio.create_task(sessions.prepare(failover))
         await elapse(END_S + 1)

@@ -203,6 +203,17 @@ async def test_a_logout_closes_the_users_websockets(cluster: Any, node: str) -> 
         assert (end.type, end.data, end.extra) == (WSMsgType.CLOSE, 1008, "you were logged out")
 
 
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_a_logout_also_ends_the_users_downloads(cluster: Any, node: str) -> None:
+    hurry(20)
+    async with cluster.client.get(url(cluster, f"{node}/endless"), headers=await cluster.login()) as answer:
+        assert await answer.content.readexactly(5) == b"start"
+        store = getattr(cluster, node).store
+        await end_sessions(store, "root@pam", who="root@pam", clock=lambda: time.time() + 2)
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await answer.read()
+
+
 @pytest.mark.parametrize("began", [False, True])
 async def test_a_stopped_console_frees_its_port(cluster: Any, began: bool) -> None:
     store, services = cluster.n1.store, cluster.n1.services

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
@@ -11,6 +12,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.access.files import user_cfg
 from kvorum.core.errors import ParameterError
 from kvorum.file_restore import sources
 from kvorum.file_restore.extraction import TRANSFERS, Piece
@@ -39,6 +41,7 @@ from kvorum.interface import (
 )
 from kvorum.node.setup.packages import Packages
 from kvorum.node.updates.service import Updates
+from kvorum.storage import StorageError
 
 _OWN = "/kvorum/nodes/{node}/file-restore"
 _OF_STORAGE = "/nodes/{node}/storage/{storage}/file-restore"
@@ -197,6 +200,7 @@ def _row(folder: bytes, entry: Entry) -> FileRow:
 
 async def _download(ctx: Context, p: BackupDownload | SourceDownload) -> Streamed:
     form: Form = "tar.zst" if p.tar else "zip"
+    checked = ctx.store.read(user_cfg.FILE)
     path, source = p.path(), await sources.find(ctx, p.source())
     sessions = ctx.service(Sessions)
     transfer = await sessions.begin(source, path, form, PATIENT_S)
@@ -206,6 +210,13 @@ async def _download(ctx: Context, p: BackupDownload | SourceDownload) -> Streame
             yield answer.data
         yield answer.data
 
+    async def check_rights() -> None:
+        nonlocal checked
+        if (present := ctx.store.read(user_cfg.FILE)) != checked:  # a check may list a whole storage
+            with contextlib.suppress(StorageError):  # the next call tries again
+                await source.require_rights()
+                checked = present
+
     name = shown(path.rpartition(b"/")[2]) or "files"
     name = f"{name}.{form}" if transfer.size is None else name
-    return Streamed(name, transfer.size, pieces(), partial(sessions.end, transfer.id))
+    return Streamed(name, transfer.size, pieces(), partial(sessions.end, transfer.id), check_rights)
