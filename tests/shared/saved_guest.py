@@ -38,7 +38,7 @@ class News:
         self.failed += vmids
 
     async def notify_ended(
-        self, recipients: object, results: list[Result], command: str, reason: str
+        self, recipients: object, results: list[Result], command: str, reason: str, scope: object
     ) -> None:
         self.jobs.append((results, reason))
 

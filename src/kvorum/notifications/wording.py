@@ -21,12 +21,12 @@ Read = Callable[[str], str | None]
 
 BUILT_IN: Mapping[str, tuple[str, str]] = {
     "vzdump": (
-        "vzdump backup status ({{fqdn}}): {{status}}",
+        "vzdump backup status ({{fqdn}}): {{status}}{{#if summary}}: {{summary}}{{/if}}",
         """\
-{{#if error}}
-{{error}}
+{{#each failures}}
+{{this}}
 
-{{/if}}
+{{/each}}
 Details
 =======
 {{table guest-table}}
@@ -252,7 +252,7 @@ COMMON_VARIABLES = ("hostname", "fqdn", "cluster", "cluster-name", "severity", "
 VARIABLES: Mapping[str, tuple[str, ...]] = {
     "vzdump": (
         "status", "status-text", "error", "guest-table", "table", "guests", "total-time", "total-size",
-        "command", "logs", "job-id",
+        "command", "logs", "job-id", "failures", "summary",
     ),
     "backup-overdue": ("guests", "noun"),
     "replication": (

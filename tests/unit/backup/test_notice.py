@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from memory_store import MemoryStore
 
 from kvorum.backup.jobs import overdue, watch
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.backup.vzdump.notice import MAX_LINES, Recipients, Result, event
+from kvorum.backup.vzdump.notice import MAX_LINES, MAX_SUMMARY, Recipients, Result, Scope, event
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core import sections
 from kvorum.notifications.delivery import Deliveries
@@ -26,8 +27,16 @@ GOOD = Result(
     "/nas/104.vma.zst",
     7_741_440_000,
 )
-BAD = Result(105, "db01", 3.0, ["2026-03-13 21:01:24 ERROR: Backup of VM 105 failed - got timeout"])
+BAD = Result(
+    105,
+    "db01",
+    3.0,
+    ["2026-03-13 21:01:24 ERROR: Backup of VM 105 failed - got timeout"],
+    error="got timeout",
+)
 BODY = """\
+VM 105 (db01), storage 'nas': got timeout
+
 Details
 =======
 VMID    Name     Status    Time      Size        Filename
@@ -59,16 +68,33 @@ def make_reporter(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliv
 
 async def test_the_mail_has_the_format_that_mail_filters_expect(tmp_path: Path) -> None:
     reporter, deliveries = make_reporter(tmp_path, MemoryStore("n1"))
-    await reporter.notify_ended(Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "")
-    await reporter.notify_ended(Recipients(), [GOOD], "vzdump 104", "")
-    await reporter.notify_ended(Recipients(job_id="nightly"), [], "vzdump 104", "got no lock")
+    await reporter.notify_ended(
+        Recipients(), [GOOD, BAD], "vzdump 104 105 --storage nas", "", Scope((104, 105), "nas")
+    )
+    await reporter.notify_ended(Recipients(), [GOOD], "vzdump 104", "", Scope((104,), "nas"))
+    await reporter.notify_ended(
+        Recipients(job_id="nightly"), [], "vzdump 104", "got no lock", Scope((104,), "nas")
+    )
     first, second, third = (delivery.notification for delivery in deliveries.waiting)
-    assert first.title == "vzdump backup status (n1.example.com): backup failed"
+    assert first.title == "vzdump backup status (n1.example.com): backup failed: " + BODY.splitlines()[0]
     assert first.message == BODY
     assert (first.severity, second.severity) == ("error", "info")
     assert second.title.endswith(": backup successful")
     assert third.title.endswith(": backup failed: got no lock")
+    assert second.message.startswith("Details\n")
+    assert third.message.startswith("VM 104, storage 'nas': got no lock\n\nDetails\n")
     assert third.fields == {"type": "vzdump", "hostname": "n1", "job-id": "nightly"}
+
+
+def test_guests_with_one_cause_share_a_line_and_the_subject_stays_short() -> None:
+    full = [Result(vmid, "", 1.0, [], error="No space left" + "." * 500) for vmid in range(200, 205)]
+    data = event([*full, GOOD, BAD], Scope(storage="nas", containers={200}), "", "n1", "").data
+    assert data["failures"] == [
+        f"CT 200, VM 201, VM 202 and 2 more, storage 'nas': {full[0].error}",
+        "VM 105 (db01), storage 'nas': got timeout",
+    ]
+    assert data["summary"] == f"{data['failures'][0][: MAX_SUMMARY - 1]}… (and 1 more)"
+    assert (data["status"], data["error"]) == ("backup failed", ""), "users' templates rely on them"
 
 
 async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> None:
@@ -108,7 +134,7 @@ def test_the_options_choose_the_recipients(options: dict[str, Any], on_success: 
 
 
 def test_a_long_log_is_shortened() -> None:
-    text = str(event([Result(104, "", 1.0, ["x"] * 9000), BAD], "", "n1", "").data["logs"])
+    text = str(event([Result(104, "", 1.0, ["x"] * 9000), BAD], Scope(), "", "n1", "").data["logs"])
     assert text.count("104: x") == MAX_LINES // 2
     assert "lines omitted" in text
 
@@ -116,14 +142,28 @@ def test_a_long_log_is_shortened() -> None:
 async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     reporter, _ = make_reporter(tmp_path, store)
-    await reporter.record_success(104, 100.0, "nas", ())
-    await reporter.record_success(105, 200.0, "nas", ())
+    await reporter.record_success(104, 100.0, Mock(job_id="", storage="nas"), ())
+    await reporter.record_success(105, 200.0, Mock(job_id="", storage="nas"), ())
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: record.last_success for vmid, record in overdue.decode(file.data).items()} == {
         104: 100.0,
         105: 200.0,
     }
+
+
+async def test_only_its_own_run_or_one_by_hand_to_its_storage_ends_a_jobs_failure(tmp_path: Path) -> None:
+    store = MemoryStore("n1")
+    reporter, _ = make_reporter(tmp_path, store)
+    await store.write(
+        "jobs.cfg", "vzdump: a\n\tstorage nas\n\nvzdump: b\n\tstorage usb\n\nvzdump: c\n\tstorage usb\n"
+    )
+    await reporter.record_failure([104], "b")
+    for job, storage in (("a", "nas"), ("c", "usb"), ("", "nas")):
+        await reporter.record_success(104, 100.0, Mock(job_id=job, storage=storage), ())
+        assert reporter.has_failed(104, "b") and not reporter.has_failed(104, "a")
+    await reporter.record_success(104, 100.0, Mock(job_id="", storage="usb"), ())
+    assert not reporter.has_failed(104, "b")
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,7 @@ def test_a_check_names_the_line_of_an_error_and_of_an_unknown_variable() -> None
 
 def test_a_short_backup_report_has_the_table_as_text_and_as_html() -> None:
     event = notice.event(
-        [notice.Result(104, "<web>", 80, ["log"], "/a.vma", 2048)], "vzdump", "n1", "nightly"
+        [notice.Result(104, "<web>", 80, ["log"], "/a.vma", 2048)], notice.Scope(), "vzdump", "n1", "nightly"
     )
     own = "{{status-text}} in {{cluster-name}}\n{{ table guest-table }}\n{{ duration total-time }}"
     text, problems = wording.notification(event, 0, lambda name: own, {"cluster-name": "home"})

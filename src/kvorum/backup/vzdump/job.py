@@ -17,7 +17,7 @@ from kvorum.backup.places.model import Place
 from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
-from kvorum.backup.vzdump.notice import Recipients, Result
+from kvorum.backup.vzdump.notice import Recipients, Result, Scope
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
 from kvorum.backup.vzdump.reporter import BackupReporter
@@ -83,7 +83,13 @@ class BackupJobs:
         Raises ``BackupError`` ("job errors") if any backup failed.
         """
         command = " ".join(["vzdump", *map(str, job.vmids), job.arguments]).rstrip()
-        run = Run(vmids=tuple(job.vmids), command=command, recipients=job.recipients, started=time.time())
+        run = Run(
+            vmids=tuple(job.vmids),
+            command=command,
+            recipients=job.recipients,
+            started=time.time(),
+            storage=job.options.storage,
+        )
         async with self._runs.noted(run):
             try:
                 await self._run_and_report(job, command, task_log, who)
@@ -110,7 +116,8 @@ class BackupJobs:
         self, job: BackupJob, results: list[Result], command: str, error: str = ""
     ) -> None:
         try:
-            await self._reporter.notify_ended(job.recipients, results, command, error)
+            scope = Scope(job.vmids, job.options.storage)
+            await self._reporter.notify_ended(job.recipients, results, command, error, scope)
             saved = {result.vmid for result in results if result.file}
             failed = [vmid for vmid in job.vmids if vmid not in saved]
             await self._reporter.record_failure(failed, job.options.job_id)
@@ -179,7 +186,7 @@ class BackupJobs:
         failure.
         """
         log, started, target, options = InfoLog(task_log), time.monotonic(), None, job.options
-        name, start_time, succeeded, cause = "", time.time(), False, None
+        name, start_time, succeeded, cause, message = "", time.time(), False, None, ""
         type = self._manager.type_of(vmid)  # programs parse these lines, which say "VM" for containers too
         log.line(
             task_lines.step(
@@ -215,7 +222,7 @@ class BackupJobs:
             log.line(task_lines.detail(f"Backup finished at {_now()}"))
             succeeded = True
         except KvorumError as error:
-            cause = error.cause
+            cause, message = error.cause, str(error)
             log.error(f"Backup of VM {vmid} failed - {error}")
             log.line(task_lines.detail(f"Failed at {_now()}"))
             await hook.abort("backup-abort", *hook_args)
@@ -227,7 +234,7 @@ class BackupJobs:
             with contextlib.suppress(KvorumError, OSError):  # the next failure tries again
                 await target.remove_old_logs(vmid)
         file, size = (target.name, size) if succeeded and target is not None else ("", 0)
-        return Result(vmid, name, time.monotonic() - started, tuple(log.lines), file, size, cause)
+        return Result(vmid, name, time.monotonic() - started, tuple(log.lines), file, size, cause, message)
 
     async def _save_log(
         self, target: Target | None, log: InfoLog, hook: HookScript, hook_args: tuple[str, str]
@@ -256,7 +263,7 @@ def _unless_damaged(result: Result, damage: str | None, log: InfoLog) -> Result:
     if not damage:
         return result
     log.error(f"Backup of VM {result.vmid} failed - {damage}")
-    return replace(result, file="", size=0, lines=(*result.lines, log.lines[-1]))
+    return replace(result, file="", size=0, lines=(*result.lines, log.lines[-1]), error=damage)
 
 
 def _now() -> str:

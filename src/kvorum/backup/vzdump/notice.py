@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from kvorum.core.error_codes import Cause
+from kvorum.core.guest_types import GuestType
 from kvorum.notifications import Event
 from kvorum.notifications.mail import checked_address, split_addresses
 from kvorum.notifications.templates.helpers import table
@@ -17,6 +18,8 @@ MAX_LINES = 4000
 
 Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """
+MAX_NAMED, MAX_SUMMARY = 3, 160
+"""How many guests a failure names, and how many of its characters the subject gets."""
 DeliveryMethod = Literal["mail", "matchers", "nowhere"]
 _COLUMNS = (
     {"label": "VMID", "id": "vmid"},
@@ -43,6 +46,17 @@ class Result:
     """The number of bytes that the backup added to its storage."""
     cause: Cause | None = None
     """The code of the error, if the backup failed."""
+    error: str = ""
+    """The error's message."""
+
+
+class Scope(NamedTuple):
+    """What a job was to back up, and where to."""
+
+    vmids: Sequence[int] = ()
+    storage: str = ""
+    containers: Container[int] = ()
+    """Tells the containers from the VMs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +95,9 @@ class Recipients:
         return "mail" if self.mailto and (failed or not self.only_failures) else "nowhere"
 
 
-def event(results: Sequence[Result], command: str, hostname: str, job_id: str, error: str = "") -> Event:
+def event(
+    results: Sequence[Result], scope: Scope, command: str, hostname: str, job_id: str, error: str = ""
+) -> Event:
     """Returns the notification for a job that has ended. ``error`` is set if the job as a whole failed."""
     failed = bool(error) or any(not result.file for result in results)
     max_lines = max(20, MAX_LINES // max(1, len(results)))
@@ -99,6 +115,7 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
     ]  # fmt: skip
     status = "backup failed" if failed else "backup successful"
     status = f"{status}: {error}" if error else status
+    failures = _failures(results, scope, error)
     guest_table = {"schema": {"columns": _COLUMNS}, "data": guests}
     return Event(
         "vzdump",
@@ -108,6 +125,8 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
             "status": status,
             "status-text": status,
             "error": error,
+            "failures": failures,
+            "summary": "" if error else _summary(failures),
             "guest-table": guest_table,
             "table": str(table(guest_table)),
             "guests": guests,
@@ -117,6 +136,34 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
             "logs": logs,
         },
     )
+
+
+def _failures(results: Sequence[Result], scope: Scope, error: str) -> list[str]:
+    """Returns one line for each cause, with its guests and the storage."""
+
+    def label(vmid: int, name: str = "") -> str:
+        return GuestType.among(scope.containers, vmid).label(vmid) + (f" ({name})" if name else "")
+
+    by_cause: dict[str, list[str]] = {}
+    for each in (each for each in results if not each.file):
+        by_cause.setdefault(each.error, []).append(label(each.vmid, each.name))
+    if error:
+        tried = {each.vmid for each in results}
+        by_cause.setdefault(error, []).extend(label(vmid) for vmid in scope.vmids if vmid not in tried)
+    lines = []
+    for cause, guests in by_cause.items():
+        more = f" and {len(guests) - MAX_NAMED} more" if len(guests) > MAX_NAMED else ""
+        parts = (", ".join(guests[:MAX_NAMED]) + more, scope.storage and f"storage '{scope.storage}'")
+        subject = ", ".join(filter(None, parts))
+        lines.append(f"{subject}: {cause}" if subject else cause)
+    return lines
+
+
+def _summary(failures: Sequence[str]) -> str:
+    """Returns the first failure, short enough for a subject."""
+    text = failures[0] if failures else ""
+    text = text if len(text) <= MAX_SUMMARY else f"{text[: MAX_SUMMARY - 1]}…"
+    return f"{text} (and {len(failures) - 1} more)" if len(failures) > 1 else text
 
 
 def _shortened(lines: Sequence[str], max_lines: int) -> list[str]:

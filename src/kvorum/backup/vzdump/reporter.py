@@ -13,7 +13,7 @@ from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.backup.vzdump.notice import Recipients, Result, event
+from kvorum.backup.vzdump.notice import Recipients, Result, Scope, event
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
@@ -95,10 +95,11 @@ class BackupReporter:
         except KvorumError:  # an invalid vzdump.conf may be the reason why the job could not start
             defaults = {}
         recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
-        await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", reason)
+        scope = Scope(storage=job.options.get("storage", ""))
+        await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", reason, scope)
 
     async def report_interrupted(
-        self, recipients: Recipients, vmids: Sequence[int], command: str, started: float
+        self, recipients: Recipients, vmids: Sequence[int], command: str, started: float, storage: str
     ) -> None:
         """Report a job that a power cut or a crash has ended. ``started`` is its start, in Unix seconds."""
         file = self._store.read(FILE)
@@ -108,17 +109,18 @@ class BackupReporter:
         if missed:
             reason += f"; not backed up: {named(missed, containers(self._store.guests()))}"
         await self.record_failure(missed, recipients.job_id)
-        await self.notify_ended(recipients, [], command, reason)
+        await self.notify_ended(recipients, [], command, reason, Scope(missed, storage))
 
     async def notify_ended(
-        self, recipients: Recipients, results: Sequence[Result], command: str, reason: str
+        self, recipients: Recipients, results: Sequence[Result], command: str, reason: str, scope: Scope
     ) -> None:
         """Notify the recipients that a job has ended.
 
         ``reason`` is the error message if the job as a whole failed, else empty. The failures of individual
         guests are in ``results``.
         """
-        notification = event(results, command, self._store.node, recipients.job_id, reason)
+        scope = scope._replace(containers=containers(self._store.guests()))
+        notification = event(results, scope, command, self._store.node, recipients.job_id, reason)
         delivery = recipients.delivery_method(notification.severity == "error")
         if delivery == "mail":
             await self._notifier.mail(notification, recipients.mailto)

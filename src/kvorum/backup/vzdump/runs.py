@@ -27,6 +27,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     recipients: Recipients
     started: float
     """The job's start, in Unix seconds."""
+    storage: str = ""
 
 
 class Runs:
@@ -62,5 +63,7 @@ class Runs:
 
     async def _finish(self, run: Run) -> None:
         if run not in self._reported:
-            await self._reporter.report_interrupted(run.recipients, run.vmids, run.command, run.started)
+            await self._reporter.report_interrupted(
+                run.recipients, run.vmids, run.command, run.started, run.storage
+            )
             self._reported.add(run)
