@@ -37,6 +37,7 @@ from kvorum.replication.records import record as copies
 from kvorum.settings import members
 from kvorum.settings import record as records
 from kvorum.settings.record import Guest, Record, waiting
+from kvorum.settings.runs import Run
 from kvorum.storage import StorageConfig, identities
 from kvorum.storage.config import FILE as STORAGES
 from kvorum.storage.kinds.pbs import keyring
@@ -51,7 +52,7 @@ STATE = re.compile(
     | (?:priv/(?:qdevice|lock|restored|ha-fence|moved-in)|copies|disk-ids|verified|replicated|selftest)/.*
     | ha/(?!(?:resources|groups|rules)\.cfg$).* | firewall/(?:consent|trial\.json) | failures\.jsonl
     | (?:renamed-nodes|removed-nodes|link-change|job-runs|sessions|cluster-update|selftest-report)\.json
-    | (?:notification-state|acknowledged-problems)\.json | paused-after-restore
+    | (?:notification-state|acknowledged-problems)\.json | paused-after-restore | backup-removals\.json
     | sdn/(?:\.lock|gateways\.json)
     | nodes/[^/]+/(?:(?:pve|former)-ssl\.\w+|[\w/-]+\.json|moved-in|priv/restored|fenced-guests/.*)""",
     re.VERBOSE,
@@ -86,15 +87,21 @@ def check_fresh(edit: Edit) -> None:
         )
 
 
-def begin(edit: Edit, archive: Archive, name: str, present: StorageConfig, plan: Plan) -> None:
-    """Bring back the settings of the whole cluster, paused. ``present`` has this node's storages."""
+def begin(
+    edit: Edit, archive: Archive, name: str, present: StorageConfig, plan: Plan, runs: Mapping[str, Run]
+) -> None:
+    """Bring back the settings of the whole cluster, paused.
+
+    ``present`` has this node's storages. ``runs`` limits the backups of each former node's guests.
+    """
     check_fresh(edit)
     move, lost = Move(edit, archive, archive.node, {}, plan), {}
     for vmid, node, path in guests.old_guests(move):
         is_unfinished = re.search(r"(?m)^lock: (?:create|destroyed)$", archive.text(path))
         if not (is_test_vm(vmid) or is_unfinished or _is_selftest(archive, vmid)):
             known = copies.decode(archive.store.get(copies.path(vmid), b""))
-            lost[vmid] = Guest(path, known.primary if known else node, _is_held(archive, node, vmid))
+            primary = known.primary if known else node
+            lost[vmid] = Guest(path, primary, _is_held(archive, node, vmid), runs.get(node))
     own = _adopt_storages(move, present)
     for path, data in archive.store.items():
         if STATE.fullmatch(path) or path in own:

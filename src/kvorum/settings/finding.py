@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.moving.archive import Archive
 from kvorum.moving.plan import Part, Plan
-from kvorum.settings import keys, saving, shelves
+from kvorum.settings import keys, members, runs, saving, shelves
 from kvorum.settings.keys import Key, KeyFile
+from kvorum.settings.runs import Run
 from kvorum.settings.shelves import Name
 from kvorum.settings.ways import Found
 from kvorum.storage import StorageConfig, StorageEntry, StorageKind, Storages
@@ -25,6 +26,8 @@ from kvorum.store.tree import Tree
 
 T = TypeVar("T")
 STORAGE_S = 90.0
+_NEIGHBOURS_PER_NODE = 4
+"""Limits the search for a node that has written no archive."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +40,8 @@ class Opened:
     tar: bytes = field(repr=False)
     doubts: tuple[str, ...]
     """The sentences that say why the archive may be outdated."""
+    runs: Mapping[str, Run] = field(default_factory=dict)
+    """The end of the archive's run on each former node. Only ``with_runs`` fills it in."""
 
 
 class _Preview:
@@ -108,15 +113,38 @@ async def open_archive(storages: Storages, key: Key, wanted: str) -> Opened:
         raise KvorumError("no storage has a backup of the settings; mount it, or add it with 'pvesm add'")
     if (chosen := next((name for name, _ in own if wanted in ("", str(name))), None)) is None:
         raise ParameterError({"archive": f"'{wanted}' was not found; the newest is {own[0][0]}"})
-    cause = ""
-    for storage in (storage for name, storage in own if name == chosen):
+    try:
+        storage, content, tar = await _from_any_storage(storages, key, chosen, own)
+    except KvorumError as error:
+        older = next((f"take the one before with '--archive {n}'" for n, _ in own if n < chosen), "")
+        raise KvorumError(f"{error}; {older or 'add a storage that has another one'}") from None
+    return Opened(chosen, storage, content, tar, (*_doubts(chosen, content, listed, failures),))
+
+
+async def _from_any_storage(
+    storages: Storages, key: Key, wanted: Name, listed: list[tuple[Name, str]]
+) -> tuple[str, Archive, bytes]:
+    failure = KvorumError(f"'{wanted}' was not found")
+    for storage in (storage for name, storage in listed if name == wanted):
         try:
-            content, tar = await saving.opened(shelves.shelf_of(storages.get(storage)), chosen, key)
-            return Opened(chosen, storage, content, tar, (*_doubts(chosen, content, listed, failures),))
+            return storage, *await saving.opened(shelves.shelf_of(storages.get(storage)), wanted, key)
         except KvorumError as error:
-            cause = str(error)
-    older = next((f"take the one before with '--archive {n}'" for n, _ in own if n < chosen), "")
-    raise KvorumError(f"{cause}; {older or 'add a storage that has another one'}")
+            failure = error
+    raise failure
+
+
+async def with_runs(storages: Storages, key: Key, opened: Opened) -> Opened:
+    """Adds the ``runs``. A node without a whole archive near the chosen one gets the chosen one's time."""
+    own, nodes = runs.of(opened.content), members.of(opened.content)[1].keys() | {*opened.content.nodes}
+    found, listed = {own.node: own}, await archives(storages, Plan()) if len(nodes) > 1 else []
+    near = runs.neighbours(opened.name, (name for name, _ in listed))
+    for name in near[: _NEIGHBOURS_PER_NODE * len(nodes)]:
+        if nodes <= found.keys():
+            break
+        with contextlib.suppress(KvorumError):
+            run = runs.of((await _from_any_storage(storages, key, name, listed))[1])
+            found.setdefault(run.node, run)
+    return replace(opened, runs={node: found.get(node, own) for node in nodes})
 
 
 def _doubts(chosen: Name, content: Archive, listed: list[tuple[Name, str]], failures: Plan) -> Iterator[str]:

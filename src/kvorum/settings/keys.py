@@ -126,7 +126,7 @@ def is_due(store: Store, config: StorageConfig) -> bool:
     jobs = [job.options for job in backup_jobs(store).values() if job.flag("settings", invalid=False)]
     if (key := stored(store)) is None:
         return bool(jobs)
-    used = {job.get(option) for job in jobs for option in ("storage", "second-storage")}
+    used = {job.get(option) for job in jobs for option in ("storage", "second-storage", "offsite-storage")}
     marks = {key.id, *(_mark(store, entry) for entry in _for_backups(config) if entry.id in used)}
     return not marks <= {*Edit(store).text(HANDED_OUT).split()}
 

@@ -37,18 +37,24 @@ from kvorum.store.cluster_files import ClusterFiles
 _PATH = "/kvorum/cluster/settings"
 
 
-class Chosen(Parameters):
+class Export(Parameters):
     archive: str = Field("", max_length=128, description="The name of the backup. Default: the newest.")
-
-
-class Export(Chosen):
     file: str = Field(pattern=r"^/[^\x00]*$", description="The new .tar.gz file on this node.")
 
 
-class Source(Chosen):
+class WithKey(Parameters):
     keyfile: str = Field(
         max_length=1 << 18,
         description="The text that 'pvecm settings key' has printed. A command takes the name of the file.",
+    )
+
+
+class Source(WithKey):
+    archive: str = Field(
+        "",
+        max_length=128,
+        description="The name of a backup of the settings. The guests then come from the backups of the same "
+        "run. Default: the newest of each.",
     )
     old: str = Field(
         "", alias="from", description="The former node whose place this one takes, if their names differ."
@@ -113,9 +119,25 @@ async def key(ctx: Context, p: NoParameters) -> str:
 @method("GET", _PATH, permission=RootOnly(), protected=True, commands=(Command("pvecm settings list"),))
 async def index(ctx: Context, p: NoParameters) -> list[SettingsBackup]:
     """List the backups of settings that this node can reach, the newest first."""
-    found = await finding.archives(ctx.service(Storages), failures := Plan())
+    return await _listed(ctx, ctx.service(Storages))
+
+
+@method("POST", f"{_PATH}/search", permission=RootOnly(), protected=True,
+        commands=(Command("pvecm settings search", "keyfile"),))  # fmt: skip
+async def search(ctx: Context, p: WithKey) -> list[SettingsBackup]:
+    """List the backups of settings for a key file, also on its storages, the newest first.
+    Nothing is changed.
+    """
+    file, storages = keys.parse(p.keyfile), ctx.service(Storages)
+    edit = finding.with_key_file(ctx.store, storages.config(), file)
+    async with finding.storages_after(storages, edit) as reached:
+        return await _listed(ctx, reached, keys.Key(file.key).id)
+
+
+async def _listed(ctx: Context, storages: Storages, key_id: str = "") -> list[SettingsBackup]:
+    found = await finding.archives(storages, failures := Plan())
     ctx.warnings.extend(failures.lines(Part.NOTE))
-    return [SettingsBackup(archive=str(name), storage=storage) for name, storage in found]
+    return [SettingsBackup(archive=str(name), storage=at) for name, at in found if key_id in ("", name.key)]
 
 
 @method("POST", f"{_PATH}/export", permission=RootOnly(), protected=True,
@@ -191,4 +213,6 @@ async def own_files(ctx: Context, p: OnNode) -> str:
 @method("POST", saving.PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def save(ctx: Context, p: Save) -> None:
     """Back up the settings on a node that is the second place of another node's job."""
-    await ctx.service(saving.Saver).save(p.storage, prune.parse(p.rules), DaemonLog())
+    await ctx.service(saving.Saver).save(
+        p.storage, prune.parse(p.rules), DaemonLog(), ctx.identity.node or ""
+    )

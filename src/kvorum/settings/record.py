@@ -11,6 +11,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.moving.hold import RESTORED
 from kvorum.settings import keys
+from kvorum.settings.runs import Run
 from kvorum.storage import Storages
 from kvorum.store import Edit, Store, Write, restore_marker
 
@@ -29,6 +30,8 @@ class Guest(msgspec.Struct, frozen=True):
     """The former node that had its present disks."""
     is_held: bool = False
     """Whether its move into the former cluster was unconfirmed, so that an old server may still run it."""
+    until: Run | None = None
+    """The last run from which its backup may be, if the user has chosen an archive."""
 
 
 class Record(msgspec.Struct, frozen=True):

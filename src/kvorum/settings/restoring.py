@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -37,7 +36,8 @@ from kvorum.settings import adoption, finding, keys, members, saving, ways
 from kvorum.settings import record as records
 from kvorum.settings.finding import Opened
 from kvorum.settings.keys import Key, KeyFile
-from kvorum.settings.ways import Found, Way
+from kvorum.settings.runs import Run
+from kvorum.settings.ways import Found, Way, shown_time
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
 from kvorum.store import Edit, edit_files
@@ -86,6 +86,24 @@ async def enable_ha(ctx: Context, log: TaskLog) -> None:
                 log.warn(f"HA is not enabled on node '{node}': {error}")
 
 
+def _describe(way: Way, config: GuestConfig, plan: Plan) -> None:
+    """Add to the plan how a guest comes back."""
+    vmid = config.vmid
+    if way.obstacle:
+        plan.add(Part.LATER, f"guests, because {way.obstacle}", vmid)
+    elif way.backup is None:
+        plan.add(Part.ADOPTED, "guests with their surviving disks", vmid)
+    else:
+        where = f"{shown_time(way.backup.ctime)} on '{way.backup.volid.partition(':')[0]}'"
+        plan.add(Part.ADOPTED, f"{config.label} from its backup of {where}")
+    if way.has_later_backups:
+        plan.add(Part.NOTE, "these guests have newer backups, which stay unused", vmid)
+    if way.spare:
+        plan.add(Part.NOTE, "these volumes stay unused, and may have newer data", *way.spare)
+    if config.lock not in (None, "backup") and not (way.obstacle or way.backup):
+        plan.add(Part.NOTE, "these guests were locked; check their disks, then unlock them", vmid)
+
+
 class Restore:
     """One run of the command. Call ``prepare`` first."""
 
@@ -124,7 +142,8 @@ class Restore:
             plan.add(Part.LATER, f"HA, replication, pruning and starts at boot, {UNTIL}")
         if self._opened is not None:
             plan.add(Part.NOTE, f"the former nodes' own files will be in {self._storages.node_folder / KEPT}")
-        head = f"Node {self._store.node} takes the place of {old}, with the settings of {_time(record.time)}."
+        at = shown_time(record.time)
+        head = f"Node {self._store.node} takes the place of {old}, with the settings of {at}."
         self.lines = [head, *plan.render()]
         check_idle(self._ctx)
 
@@ -138,12 +157,13 @@ class Restore:
         adoption.check_fresh(Edit(store))
         edit = finding.with_key_file(store, self._storages.config(), wishes.file)
         async with finding.storages_after(self._storages, edit) as storages:
-            return await finding.open_archive(storages, key, wishes.archive)
+            opened = await finding.open_archive(storages, key, wishes.archive)
+            return await finding.with_runs(storages, key, opened) if wishes.archive else opened
 
     def _settle(self, plan: Plan, edit: Edit) -> str:
         present, reached = self._storages.config(), set[str]()
         if (opened := self._opened) is not None and records.read(edit) is None:
-            adoption.begin(edit, opened.content, str(opened.name), present, plan)
+            adoption.begin(edit, opened.content, str(opened.name), present, plan, opened.runs)
             edit.write(keys.HANDED_OUT, self._wishes.file.files.get(keys.HANDED_OUT, opened.name.key))
             reached = {opened.storage, *(e.id for e in present.entries if e.id != "local" and not e.disabled)}
         old = adoption.take_place(edit, self._wishes.old, self._ctx.service(ClusterFiles), plan)
@@ -161,23 +181,17 @@ class Restore:
                     plan.add(Part.ADOPTED, "restored guests that become templates again", vmid)
                 continue
             identity, is_home = adoption.former_identity(edit, vmid), guest.primary == old
-            way = ways.choose(config, identity, found, is_home=is_home, storage=self._wishes.storage)
+            # The first run may have been without '--archive'.
+            until = guest.until or (Run(guest.primary, record.time) if self._wishes.archive else None)
+            way = ways.choose(
+                config, identity, found, is_home=is_home, storage=self._wishes.storage, until=until
+            )
             if str(vmid) in taken:
                 way = Way(obstacle="another guest or an unfinished restore has the id")
             elif self._wishes.own_guests and not is_home:
                 way = Way(obstacle=f"the disks were on node {guest.primary}", spare=way.spare)
             self._ways[vmid] = way
-            if way.obstacle:
-                plan.add(Part.LATER, f"guests, because {way.obstacle}", vmid)
-            elif way.backup is None:
-                plan.add(Part.ADOPTED, "guests with their surviving disks", vmid)
-            else:
-                where = f"{_time(way.backup.ctime)} on '{way.backup.volid.partition(':')[0]}'"
-                plan.add(Part.ADOPTED, f"{config.label} from its backup of {where}")
-            if way.spare:
-                plan.add(Part.NOTE, "these volumes stay unused, and may have newer data", *way.spare)
-            if config.lock not in (None, "backup") and not (way.obstacle or way.backup):
-                plan.add(Part.NOTE, "these guests were locked; check their disks, then unlock them", vmid)
+            _describe(way, config, plan)
             if guest.is_held:
                 plan.add(Part.NOTE, _HELD, vmid)
         identities = {vmid: adoption.former_identity(edit, vmid) for vmid in lost}
@@ -292,7 +306,3 @@ class Restore:
         for warning in report.warnings:
             if not warning.startswith("the backup is of a template"):
                 log.warn(warning)
-
-
-def _time(at: int) -> str:
-    return time.strftime("%Y-%m-%d %H:%M", time.localtime(at))

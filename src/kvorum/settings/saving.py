@@ -23,7 +23,7 @@ from kvorum.interface import ROOT, Peers
 from kvorum.moving import archive, before_move
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
-from kvorum.settings import keys, record, shelves
+from kvorum.settings import keys, record, runs, shelves
 from kvorum.settings.keys import Key
 from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
@@ -55,8 +55,18 @@ def own_files(content: Archive, node: str) -> dict[str, Saved]:
 
 async def opened(shelf: Shelf, name: Name, key: Key) -> tuple[Archive, bytes]:
     """Returns an archive's content, and its tar file. Raises ``KvorumError`` unless it is whole."""
-    data = await asyncio.to_thread(key.decrypt, await shelf.read(name), str(name))
-    content = await asyncio.to_thread(archive.unpacked, str(name), data)
+    failure = KvorumError(f"'{name}' was not found")
+    async for read in shelf.readers(name):
+        try:
+            return await asyncio.to_thread(_checked, await read(), name, key)
+        except KvorumError as error:
+            failure = error
+    raise failure
+
+
+def _checked(token: bytes, name: Name, key: Key) -> tuple[Archive, bytes]:
+    data = key.decrypt(token, str(name))
+    content = archive.unpacked(str(name), data)
     if (content.node, content.time) != (name.node, name.time):
         raise KvorumError(f"'{name}' is another archive that was renamed")
     return content, data
@@ -99,8 +109,11 @@ class Saver(ClusterSettings):
             node, SETTINGS_BACKUP
         )
 
-    async def save(self, storage: str, rules: Mapping[str, int], log: Log) -> None:
-        """Write an archive, read it back, and then apply the retention. Raises ``KvorumError``."""
+    async def save(self, storage: str, rules: Mapping[str, int], log: Log, run_of: str = "") -> None:
+        """Write an archive, read it back, and then apply the retention. Raises ``KvorumError``.
+
+        ``run_of`` is the node whose run has this node as its second place.
+        """
         key = await edit_files(self._store, keys.ensure, who=ROOT)
         shelf, node = shelves.shelf_of(backup_storage(self._storages, storage)), self._store.node
         async with self._turn:
@@ -110,6 +123,7 @@ class Saver(ClusterSettings):
             name = Name(max(int(time.time()), earlier[0].time + 1 if earlier else 0), node, key.id)
             files = await self._of_all_nodes(key, shelf, earlier, log)
             files |= {f"etc/pve/{file.path}": Saved(file.data, 0o600) for file in files_in(self._store)}
+            files[runs.FILE] = Saved(runs.encoded(run_of or node, name.time), 0o600)
             data = await asyncio.to_thread(lambda: key.encrypt(before_move.packed(node, name.time, files)))
             if len(data) > shelves.MAX_BYTES:
                 limit = f"{shelves.MAX_BYTES >> 20} MiB"

@@ -11,7 +11,7 @@ import datetime
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -31,11 +31,11 @@ from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, Row
 from kvorum.storage.kinds.pbs.server import Action, Client, Server
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.kinds.restic.catalog import SnapshotRow
 from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, RepositoryLocked
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
 T = TypeVar("T")
+Reader = Callable[[], Awaitable[bytes]]
 MAX_BYTES = 60 << 20
 _PART_BYTES = 8 << 20
 _TIME = "%Y%m%dT%H%M%SZ"
@@ -92,8 +92,8 @@ class Shelf(ABC):
         """Returns the archives, the newest first."""
 
     @abstractmethod
-    async def read(self, name: Name) -> bytes:
-        """Returns an archive, unchecked."""
+    def readers(self, name: Name) -> AsyncIterator[Reader]:
+        """Yields a function for each archive with this name, which returns that archive unchecked."""
 
     @abstractmethod
     async def write(self, name: Name, data: bytes) -> None:
@@ -101,7 +101,7 @@ class Shelf(ABC):
 
     @abstractmethod
     async def remove(self, names: Sequence[Name]) -> None:
-        """Remove archives."""
+        """Remove archives, unless the storage is append-only."""
 
 
 def shelf_of(kind: StorageKind) -> Shelf:
@@ -121,8 +121,8 @@ class _Folder(Shelf):
     async def names(self) -> list[Name]:
         return names_in(await self._access(partial(_file_names, self._folder)))
 
-    async def read(self, name: Name) -> bytes:
-        return await self._access(partial(_file_content, self._folder / str(name)))
+    async def readers(self, name: Name) -> AsyncIterator[Reader]:
+        yield partial(self._access, partial(_file_content, self._folder / str(name)))
 
     async def write(self, name: Name, data: bytes) -> None:
         await self._access(partial(durable.write, self._folder / str(name), data))
@@ -147,9 +147,19 @@ def _file_content(path: Path) -> bytes:
         return file.read(MAX_BYTES)
 
 
+class _SnapshotRow(msgspec.Struct):
+    """A row of ``restic snapshots --json``, without its time, which an intruder could make unreadable."""
+
+    id: str
+    tags: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True)
 class _Repository(Shelf):
-    """Each archive is a snapshot with one file, and has its name as a tag."""
+    """Each archive is a snapshot with one file, and has its name as a tag.
+
+    Even on an append-only server, an intruder can add further snapshots with that tag.
+    """
 
     kind: ResticStorage
 
@@ -159,21 +169,28 @@ class _Repository(Shelf):
     async def names(self) -> list[Name]:
         return names_in(tag for row in await self._rows() for tag in row.tags)
 
-    async def read(self, name: Name) -> bytes:
-        return (await self._run("dump", "--tag", str(name), "latest", f"/{_TAG}")).encode(errors="replace")
+    async def readers(self, name: Name) -> AsyncIterator[Reader]:
+        for row in await self._rows():
+            if str(name) in row.tags:
+                yield partial(self._dump, row.id)
 
     async def write(self, name: Name, data: bytes) -> None:
         await self.kind.add_file(_TAG, f"{_TAG},{name}", data.decode(), LOCK_WAIT_S)
 
     async def remove(self, names: Sequence[Name]) -> None:
+        if self.kind.keeps_all:
+            return
         if ids := [row.id for row in await self._rows() if {*row.tags} & {*map(str, names)}]:
             with contextlib.suppress(RepositoryLocked):  # another node is writing; the next job removes them
                 await self.kind.forget(ids)
 
-    async def _rows(self) -> list[SnapshotRow]:
+    async def _dump(self, snapshot: str) -> bytes:
+        return (await self._run("dump", snapshot, f"/{_TAG}")).encode(errors="replace")
+
+    async def _rows(self) -> list[_SnapshotRow]:
         text = await self._run("snapshots", "--json", "--tag", _TAG)
         try:
-            return msgspec.json.decode(text, type=list[SnapshotRow] | None) or []
+            return msgspec.json.decode(text, type=list[_SnapshotRow] | None) or []
         except msgspec.MsgspecError:
             raise StorageError(f"storage '{self.kind.id}': restic's list of snapshots is invalid") from None
 
@@ -193,8 +210,8 @@ class _Datastore(Shelf):
     async def names(self) -> list[Name]:
         return names_in(await self._rows())
 
-    async def read(self, name: Name) -> bytes:
-        return await in_own_thread(partial(self._download, name))
+    async def readers(self, name: Name) -> AsyncIterator[Reader]:
+        yield partial(in_own_thread, partial(self._download, name))
 
     async def write(self, name: Name, data: bytes) -> None:
         await in_own_thread(partial(self._upload, name, data))

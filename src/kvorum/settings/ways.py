@@ -6,12 +6,14 @@ replica or a last state, which may be old or half written.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
+from kvorum.settings.runs import Run
 from kvorum.storage import names, prune
 from kvorum.storage.identities import VmIdentity
 from kvorum.storage.model import Volume
@@ -51,10 +53,17 @@ class Way:
     obstacle: str = ""
     spare: tuple[str, ...] = ()
     """The guest's volumes that it will not use."""
+    has_later_backups: bool = False
+    """Whether good backups are passed over, because they are newer than the chosen run."""
 
 
-def choose(config: GuestConfig, identity: str, found: Found, *, is_home: bool, storage: str) -> Way:
-    """``is_home`` says that this node had the primary. ``storage`` takes restored disks, if it is given."""
+def choose(
+    config: GuestConfig, identity: str, found: Found, *, is_home: bool, storage: str, until: Run | None = None
+) -> Way:
+    """``is_home`` says that this node had the primary. ``storage`` takes restored disks, if it is given.
+
+    With ``until``, no backup of a later run counts.
+    """
     drives = [disk for disk in config.disks.values() if not disk.is_cdrom and disk.file != "none"]
     volumes = [disk.volume for disk in drives if disk.volume is not None]
     own = {each for each in found.disks.get(config.vmid, ()) if not names.is_cloudinit_volume(each)}
@@ -74,7 +83,17 @@ def choose(config: GuestConfig, identity: str, found: Found, *, is_home: bool, s
     ]
     if not backups:
         return Way(None, "a disk is missing, and no good backup is within reach", spare)
-    return Way(max(backups, key=lambda each: (each.ctime, each.volid)), spare=spare)
+    in_time = [each for each in backups if until is None or until.includes(each)]
+    if until is not None and not in_time:
+        reason = f"all good backups are newer than {shown_time(until.time)} (restore one by hand)"
+        return Way(None, reason, spare)
+    newest = max(in_time, key=lambda each: (each.ctime, each.volid))
+    return Way(newest, spare=spare, has_later_backups=len(in_time) < len(backups))
+
+
+def shown_time(at: int) -> str:
+    """Returns a time as a plan shows it."""
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(at))
 
 
 def of_later_guests(found: Found, identities: Mapping[int, str], since: int) -> Iterator[Volume]:

@@ -17,7 +17,7 @@ KEY, WAIT_S = "/root/cluster.key", 600
 
 def follow(site: Cluster, node: str, *beginnings: str) -> None:
     """Runs the page's commands that begin like this."""
-    shown = [each for each in commands(ROOT / "docs/lost-cluster.md") if each.node]
+    shown = [each for each in commands(ROOT / "docs/lost-cluster.md") if each.node in ("n1", "new")]
     for beginning in beginnings:
         (example,) = (each for each in shown if each.text.startswith(beginning))
         dialogue = [("(yes/no)? ", "yes")] if "restore" in beginning else []

@@ -2,9 +2,12 @@
 
 import asyncio
 import contextlib
+import os
 import re
 import shutil
+import subprocess
 import tarfile
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -40,15 +43,15 @@ class Fresh(ThreeNodes):
 
 
 @contextlib.asynccontextmanager
-async def fresh_after(old: ThreeNodes) -> AsyncIterator[Fresh]:
-    """Ends the old nodes. The disks of n1 survive."""
+async def fresh_after(old: ThreeNodes, *, survives: bool = True) -> AsyncIterator[Fresh]:
+    """Ends the old nodes. ``survives`` says whether the disks of n1 do."""
     for node in old.nodes.values():
         await node.close()
     old.patch.setattr(members, "_answer_at", AsyncMock(return_value=False))
     new = Fresh(old.root / "f", old.facts)
     member = Member("n1", 1, new.store.membership.address_of("n1"), True)
     new.store, new.clock = MemoryStore("n1", Membership("test", (member,), True, 1, settled=True)), old.clock
-    if (old["n1"].paths.state / "vz").exists():
+    if survives and (old["n1"].paths.state / "vz").exists():
         shutil.copytree(old["n1"].paths.state / "vz", new["n1"].paths.state / "vz")
     try:
         await new["n1"].boot()
@@ -137,6 +140,81 @@ async def test_each_storage_keeps_archives_out_of_its_lists(
             assert (
                 new.store.read("priv/realm/ad.pw").text == "three" and len(await new.call("GET", PATH)) == 3
             )
+
+
+async def next_second(nodes: ThreeNodes) -> None:
+    """Waits until a new backup is later than all archives, whose names may be ahead of the clock."""
+    names = shelves.names_in(row["archive"] for row in await nodes.call("GET", PATH))
+    last = max([int(time.time()), *(name.time for name in names)])
+    await until(lambda: time.time() >= last + 1)
+
+
+async def test_an_older_archive_chooses_the_backups_of_its_run_on_each_node(three_nodes: ThreeNodes) -> None:
+    old, job = three_nodes, {"all": 1, "settings": 1, "storage": "local", "second-storage": "shared"}
+    for vmid, node in ((100, "n2"), (101, "n3")):
+        await old.create(vmid, node, scsi0="local:0.001", start=1)
+    await old.create(102, "n2", scsi0="local:0.001")
+    for byte in (1, 2):
+        await old.write(100, byte)
+        await old.write(101, byte)
+        # As the second place of n2, n3 writes an archive before its own run.
+        first = {"exclude": "102"} if byte == 1 else {}
+        await old.run(
+            "POST",
+            "/nodes/n2/vzdump",
+            job | first | {"storage": "shared", "second-storage": "local", "second-node": "n3"},
+        )
+        await next_second(old)
+        await old.run("POST", "/nodes/n3/vzdump", job)
+        await next_second(old)
+    for each in old["n3"].paths.state.glob("vz/dump/settings/*"):
+        shutil.copy(each, old.root / "shared/dump/settings")
+    request = {"keyfile": await old.call("POST", f"{PATH}/key")}
+    async with fresh_after(old) as new:
+        chosen = {"archive": (await new.call("POST", f"{PATH}/search", request))[-1]["archive"]}
+        request |= {"from": "n1"}
+        assert "VM 102 from its backup" in await new.call("POST", f"{PATH}/plan", request)
+        plan = await new.call("POST", f"{PATH}/plan", request | chosen)
+        assert "stay unused: 100, 101" in plan and re.search(r"backups are newer than .*: 102", plan), plan
+        with pytest.MonkeyPatch.context() as patch, pytest.raises(TaskFailed, match="not back: 100, 101"):
+            patch.setattr(restoring.Restore, "_restore_guest", AsyncMock(side_effect=KvorumError("cut off")))
+            await new.run("POST", f"{PATH}/restore", request | chosen | {"yes": 1})
+        await new.run("POST", f"{PATH}/restore", request | {"yes": 1})
+        assert (new.read(100), new.read(101)) == (1, 1) and restore_marker.waiting_guests(new.store) == {102}
+
+
+@needs_restic
+async def test_an_append_only_repository_keeps_its_archives_and_no_forgery_hides_one(
+    three_nodes: ThreeNodes, tmp_path: Path
+) -> None:
+    nodes, job = three_nodes, {"settings": 1, "storage": "far", "prune-backups": "keep-last=1"}
+    create_repository(folder := tmp_path / "restic")
+    storage = {"storage": "far", "type": "restic", "repository": folder, "password": PASSWORD}
+    await nodes.call("POST", "/storage", storage | {"append-only": 1})
+    for _ in range(2):
+        await nodes.run("POST", VZDUMP, job)
+    _, older = (row["archive"] for row in await nodes.call("GET", PATH))
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(TaskFailed, match="is damaged"):
+        patch.setattr(shelves._Repository, "_dump", AsyncMock(return_value=b""))
+        await nodes.run("POST", VZDUMP, job)
+    assert len(await nodes.call("GET", PATH)) == 3
+    for year, file in (("0000", "kvorum-settings"), ("2001", "other"), ("2999", "kvorum-settings")):
+        forged = (
+            "--stdin-filename",
+            file,
+            "--tag",
+            f"kvorum-settings,{older}",
+            "--time",
+            f"{year}-02-01 00:00:00",
+        )
+        subprocess.run(
+            ["restic", "--no-cache", "-q", "-r", folder, "backup", "--stdin", *forged],
+            input=b"\xff forged", env={**os.environ, "RESTIC_PASSWORD": PASSWORD}, check=True,
+        )  # fmt: skip
+    await nodes.call(
+        "POST", f"{PATH}/export", {"file": (file := nodes.root / "out.tar.gz"), "archive": older}
+    )
+    assert tarfile.is_tarfile(file)
 
 
 async def test_a_wrong_key_and_a_damaged_archive_change_nothing(three_nodes: ThreeNodes) -> None:

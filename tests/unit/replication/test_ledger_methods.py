@@ -70,6 +70,7 @@ EXCUSED = {
         POST /kvorum/cluster/settings/export
         POST /kvorum/cluster/settings/key
         POST /kvorum/cluster/settings/plan
+        POST /kvorum/cluster/settings/search
         POST /kvorum/move-in/plan
         POST /nodes/{node}/aplinfo
         POST /nodes/{node}/storage/{storage}/content

@@ -25,7 +25,7 @@ from kvorum.moving.archive import Archive
 from kvorum.network.vnets import config, stored
 from kvorum.replication.records.config import jobs
 from kvorum.server.cluster_files import CLUSTER_FILES
-from kvorum.settings import adoption, keys, members, record, saving, shelves, ways
+from kvorum.settings import adoption, keys, members, record, runs, saving, shelves, ways
 from kvorum.settings.shelves import Name
 from kvorum.storage import StorageConfig
 from kvorum.storage.model import Verification, Volume
@@ -60,12 +60,14 @@ FORMER = {
     "sdn/forwards.cfg": "forward: tcp-80\n\tguest 100\n\nforward: tcp-81\n\tguest 101\n",
     "sdn/gateways.json": '{"lab": {"node": "n2", "term": 3}}',
     "sdn/.lock": "token\n",
+    "backup-removals.json": '{"0a": 1}',
+    "backup-pins.json": '{"nas": ["qemu-100-20300202-000000"]}',
 }
 
 
 def begin(old: str, edit: Edit) -> None:
     archive = Archive("n1", 1, {path: text.encode() for path, text in FORMER.items()}, {})
-    adoption.begin(edit, archive, "name", StorageConfig.parse(LOCAL), plan := adoption.new_plan())
+    adoption.begin(edit, archive, "name", StorageConfig.parse(LOCAL), plan := adoption.new_plan(), {})
     adoption.take_place(edit, old, CLUSTER_FILES, plan)
 
 
@@ -100,6 +102,11 @@ async def test_networks_come_back_unlocked_and_a_forward_waits_for_its_guest() -
     assert [each.vmid for each in stored.forwards(store)] == [100]
     await edit_files(store, partial(adoption.arrive, with_disks=[101]), who="")
     assert texts(store)["sdn/forwards.cfg"] == FORMER["sdn/forwards.cfg"]
+
+
+async def test_pins_come_back_but_no_removal_that_would_hide_a_backup() -> None:
+    now = texts(await restored())
+    assert "backup-removals.json" not in now and now["backup-pins.json"] == FORMER["backup-pins.json"]
 
 
 async def test_the_record_of_copies_says_which_node_had_the_disks() -> None:
@@ -188,6 +195,30 @@ def test_a_guest_waits_for_a_storage_that_may_have_its_disks() -> None:
     assert "lacks storage 'local'" in choose(storage="").obstacle and choose(storage="nas").backup
 
 
+def test_a_chosen_run_takes_no_later_backup() -> None:
+    (found := ways.Found()).add("nas", [backup(2), backup(4)])
+    choose = partial(ways.choose, VmConfig.parse(100, f"scsi0: {A}\n"), "7", found, is_home=True, storage="x")
+    assert choose(until=runs.Run("n1", 4)) == ways.Way(backup(4))
+    assert choose(until=runs.Run("n1", 3)) == ways.Way(backup(2), has_later_backups=True)
+    waiting = choose(until=runs.Run("n1", 1))
+    assert waiting.backup is None and "all good backups are newer than" in waiting.obstacle
+
+
+@pytest.mark.parametrize("hours", [-8, 0, 9])
+def test_a_files_name_is_read_in_the_former_time_zone(hours: int) -> None:
+    began = int(datetime.datetime(2030, 1, 2, tzinfo=datetime.UTC).timestamp()) - hours * 3600
+    assert runs.Run("n1", began, hours * 3600).includes(backup(2))
+    assert not runs.Run("n1", began - 1, hours * 3600).includes(backup(2))
+
+
+def test_only_near_archives_of_the_same_cluster_may_be_of_one_run() -> None:
+    chosen = Name(100_000, "n1", "a")
+    near = [Name(100_060, "n2", "a"), Name(96_400, "n2", "a"), Name(103_600, "n2", "a")]
+    others = [chosen, Name(100_001, "n2", "b"), Name(100_001 + runs.WINDOW_S, "n3", "a")]
+    assert runs.neighbours(chosen, [*others, *reversed(near)]) == near
+    assert runs.of(Archive("n2", 5, {}, {})) == runs.Run("n2", 5), "an archive of an earlier release"
+
+
 def test_retention_spares_other_nodes_and_clusters() -> None:
     old = [Name(at, node, key) for at in (1, 2) for node in ("n1", "n2") for key in ("a", "b")]
     assert shelves.expired(Name(3, "n1", "a"), old, {"keep-last": 2}) == [Name(1, "n1", "a")]
@@ -202,6 +233,8 @@ async def test_the_key_is_due_once_and_again_for_a_new_storage() -> None:
     text = await edit_files(store, partial(keys.hand_out, config=config), who="")
     assert not keys.is_due(store, config)
     assert keys.is_due(store, StorageConfig.parse(f"{LOCAL}\ndir: usb\n\tpath /usb\n\tcontent backup\n"))
+    await store.write("jobs.cfg", "vzdump: a\n\tsettings 1\n\toffsite-storage far\n")
+    assert keys.is_due(store, StorageConfig.parse(f"{LOCAL}\ndir: far\n\tpath /far\n\tcontent backup\n"))
     key = keys.parse(text).key
     for pasted in (f"\ufeff{text}\n# mine".replace("\n", "\r\n"), f" {key}\n"):
         assert keys.parse(pasted).key == key and key not in repr(keys.parse(pasted))
