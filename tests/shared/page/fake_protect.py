@@ -26,12 +26,14 @@ from kvorum.protection.setup.planning import findings_of
 from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
 
+FREE_GIB = 60
+
 
 def _type(world: World, vmid: int) -> GuestType:
     return GuestType.CONTAINER if world.guests[vmid].get("type") == "lxc" else GuestType.VM
 
 
-def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
+def _guest(world: World, vmid: int, cluster: ClusterFacts, choices: Choices) -> GuestFacts:
     guest, type = world.guests[vmid], _type(world, vmid)
     node, settings = guest["node"], world.details_of(vmid, guest).settings
     text = "".join(f"{key}: {value}\n" for key, value in settings.items() if key != "lxc")
@@ -47,6 +49,8 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts) -> GuestFacts:
         )
         for row in world.volumes
         if (row["content"], row.get("vmid")) == ("backup", vmid)
+        if not choices.is_incremental
+        or any(job.options.get("vmid") == str(vmid) for job in cluster.backup_jobs)
     ]
     disk_bytes = {str(disk.volume): 8 * GIB for _, disk in drives}
     return GuestFacts(
@@ -70,7 +74,7 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         f"vzdump: {id}\n" + "".join(f"\t{key} {value}\n" for key, value in job.items()) + "\n"
         for id, job in world.backup_jobs.items()
     )
-    room = Room(StorageStatus(total=100 * GIB, used=40 * GIB, avail=60 * GIB))
+    room = Room(StorageStatus(total=100 * GIB, used=(100 - FREE_GIB) * GIB, avail=FREE_GIB * GIB))
     cluster = ClusterFacts(
         {node: 64 + (node == "pve3") for node in world.online},
         Counter(row["target"] for row in world.replication), sorted(world.online - world.ha.agents),
@@ -84,7 +88,8 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         is_incremental=form.get("incremental") == "1",
         prune_existing={"0": False, "1": True}.get(form.get("prune-existing", "")),
     )  # fmt: skip
-    return plan([_guest(world, int(vmid), cluster) for vmid in form["vms"].split(",")], cluster, choices)
+    guests = [_guest(world, int(vmid), cluster, choices) for vmid in form["vms"].split(",")]
+    return plan(guests, cluster, choices)
 
 
 def _take(world: World, vmid: int, step: Step) -> None:

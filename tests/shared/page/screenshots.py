@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from served_cluster import TICKET, ServedCluster
 from three_nodes import DEADLINE_S, until
 
-WIDTH = 1280
+WIDTH, HEIGHT = 1280, 860
 
 
 def open_page(browser: Browser, cluster: ServedCluster, height: int) -> Page:
@@ -48,13 +48,17 @@ def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
     timeline.screenshot(path=folder / "timeline.png")
 
     show(page, "#/guest/110")
+    page.set_viewport_size({"width": WIDTH, "height": 1100})  # the whole dialog
     page.get_by_role("button", name="Protect this VM").click()
     dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Storage", exact=True).select_option("local")  # as in the tutorial
+    expect(dialog).to_contain_text("local-restic")
     expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_enabled()
     settle(page)
     dialog.evaluate("dialog => dialog.style.borderRadius = 0")  # the view would show in its corners
     dialog.screenshot(path=folder / "protect.png")
     page.keyboard.press("Escape")
+    page.set_viewport_size({"width": WIDTH, "height": HEIGHT})
 
     cluster.run(cluster.nodes["n3"].kill())
     cluster.run(until(lambda: cluster.nodes.runs_on(102) == "n1"))
@@ -72,7 +76,7 @@ def main(folder: Path) -> None:
             cluster.run(step(cluster.nodes))
         browser = chromium.start(playwright)
         expect.set_options(timeout=DEADLINE_S * 1000)
-        take_all(open_page(browser, cluster, 860), cluster, folder)
+        take_all(open_page(browser, cluster, HEIGHT), cluster, folder)
         browser.close()
 
 

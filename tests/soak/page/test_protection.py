@@ -30,8 +30,15 @@ def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, serve
     expect(dialog).to_contain_text("HA will be enabled on pve, pve2, pve3")
     expect(dialog).to_contain_text("keeps each backup on pve and pve2.")
     expect(dialog).not_to_contain_text("beside the disks")
-    expect(dialog).to_contain_text("96 GiB for today's data. The storage local on pve has 60 GiB free. Keep")
-    dialog.get_by_label("Backups to keep").select_option("3 daily")
+    expect(dialog).to_contain_text("The storage local-restic will be added.")
+    expect(dialog).to_contain_text("need about 6 GiB, if 1 % of the data changes each day.")
+    dialog.get_by_label("Incremental").uncheck()
+    expect(dialog).to_contain_text(
+        "The usual 14 don't fit. That needs 60 GiB. The storage local on pve has room for 48 GiB."
+    )
+    dialog.get_by_label("Backups to keep").select_option("last 3, 7 daily, 4 weekly")
+    expect(dialog).to_contain_text("Keep fewer")
+    dialog.get_by_label("Backups to keep").select_option("last 2")
     expect(dialog).not_to_contain_text("Keep fewer")
     press(page, "Protect")
     expect(dialog.get_by_role("alert")).to_contain_text("can't put the VM under HA: no usable watchdog")
@@ -40,8 +47,21 @@ def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, serve
     press(page, "Try again")
     expect(dialog.get_by_role("status")).to_contain_text("If pve fails: 100 web starts on pve3.")
     expect(dialog.get_by_role("listitem")).to_have_count(4)
-    sent = {"vms": "100", "prune-backups": "keep-daily=3", "replica": "0"}
+    sent = {"vms": "100", "incremental": "0", "prune-backups": "keep-last=2", "replica": "0"}
     assert last_request(server) == ("POST", "/kvorum/cluster/protect", sent)
+
+
+def test_backups_that_dont_fit_have_their_figures_and_leave_the_choices(page: Page, server: Any) -> None:
+    details(server).settings["scsi0"] = LOCAL_DISK
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("fake_protect.FREE_GIB", 20)
+        backup = open_dialog(page).get_by_role("group", name="Backup")
+        backup.get_by_label("Incremental").uncheck()
+        expect(backup).to_contain_text(
+            "Not even two backups fit. That needs 12 GiB. The storage local on pve"
+        )
+        backup.get_by_label("Incremental").check()
+        expect(backup).to_contain_text("One backup is made now.")
 
 
 def test_a_large_qcow2_disk_keeps_fewer_replicas_unless_the_user_chooses(page: Page, server: Any) -> None:
@@ -68,12 +88,18 @@ def test_many_guests_are_protected_after_a_question_about_their_backups(page: Pa
     ha = dialog.get_by_role("group", name="High availability")
     expect(ha).to_contain_text("For 101 database.")
     expect(ha).to_contain_text("100 web: Replication leaves out these local disks: scsi0.")
+    dialog.get_by_label("Incremental").uncheck()  # a new storage has no backups
     expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_disabled()
     dialog.get_by_label("1 existing backup").select_option("Keep for good")
     press(page, "Protect")
     expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
     expect(dialog.get_by_role("listitem")).to_have_text(["100 web", "101 database"])
-    assert last_request(server)[2] == {"vms": "100,101", "prune-existing": "0", "replica": "0"}
+    assert last_request(server)[2] == {
+        "vms": "100,101",
+        "incremental": "0",
+        "prune-existing": "0",
+        "replica": "0",
+    }
 
 
 def test_a_stopped_vm_on_shared_storage_needs_no_replica_and_stays_off(page: Page, server: Any) -> None:
@@ -83,7 +109,7 @@ def test_a_stopped_vm_on_shared_storage_needs_no_replica_and_stays_off(page: Pag
     dialog.get_by_role("checkbox", name="Backup").uncheck()
     press(page, "Protect")
     expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
-    assert last_request(server)[2] == {"vms": "102", "replica": "0", "backup": "0"}
+    assert last_request(server)[2] == {"vms": "102", "incremental": "1", "replica": "0", "backup": "0"}
 
 
 def test_what_would_fail_or_do_harm_is_not_chosen(page: Page, server: Any) -> None:

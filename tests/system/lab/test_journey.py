@@ -69,9 +69,9 @@ class Journey(Cluster):
             self.wait(node, f"pvesr run {vmid}-0")
             self.wait(target, f"ha-manager outlook | grep -q '{vmid}.* on {target}'")
 
-    def oldest_backup(self, vmid: str) -> str:
-        listed = self.run_ok("n1", "pvesm", "list", "local", "--content", "backup", "--vmid", vmid)
-        return min(re.findall(r"local:backup/\S+", listed))
+    def oldest_backup(self, vmid: str, storage: str = "local") -> str:
+        listed = self.run_ok("n1", "pvesm", "list", storage, "--content", "backup", "--vmid", vmid)
+        return min(re.findall(rf"{storage}:backup/\S+", listed))
 
     def resets(self) -> list[int]:
         return [machine["resets"] for machine in self.lab.status()["machines"]]
@@ -184,7 +184,8 @@ def cut_off_a_node_with_a_synchronous_vm(site: Journey) -> None:
 def restore_the_first_backups(site: Journey) -> None:
     site.run_ok("n1", "pct", "restore", "201", site.oldest_backup("200"), "--start", "1")
     assert site.note("n1", "201") == "first"
-    site.run_ok("n2", "qmrestore", site.oldest_backup("100"), "102", "--archive-node", "n1", "--unique", "1")
+    archive = site.oldest_backup("100", "local-restic")
+    site.run_ok("n2", "qmrestore", archive, "102", "--archive-node", "n1", "--unique", "1")
     site.run_ok("n2", "qm", "start", "102")
     site.wait("n2", "qm guest cmd 102 ping")
 

@@ -46,6 +46,8 @@ export const deProtection: ProtectionText = {
         `Die Replikation lässt diese lokalen Disks aus: ${disks}. Nehmen Sie sie auf, oder verschieben Sie sie auf ein gemeinsames Storage.`,
       bound: (mounts) =>
         `Diese Bind-Mounts binden den Container an seinen Knoten: ${mounts}. Markieren Sie sie als gemeinsam, wenn jeder Knoten dieselben Dateien hat.`,
+      "no-room-for-replica": (node) => `Das Replikat passt nicht auf ${node}.`,
+      "no-room-for-backups": () => "Der Platz reicht nicht einmal für zwei Sicherungen.",
       unfit: (reason) => `Kein anderer Knoten könnte die VM starten: ${reason}.`,
     },
     open: (tab) => `${tab} öffnen`,
@@ -54,18 +56,21 @@ export const deProtection: ProtectionText = {
     spread: "auf die Knoten verteilen",
     bestHistory: "je Gast passend",
     bestStorage: "je Gast das sicherste",
+    bestRetention: "so viele, wie Platz haben",
+    incremental: "Inkrementell: wenn möglich nur die Änderungen speichern",
     retention: "Aufbewahren",
     retentions: {
-      "keep-daily=3": "3 tägliche",
-      "keep-daily=7,keep-weekly=4": "7 tägliche, 4 wöchentliche",
-      "keep-daily=7,keep-weekly=4,keep-monthly=12": "7 tägliche, 4 wöchentliche, 12 monatliche",
+      "keep-last=2": "letzte 2",
+      "keep-last=3,keep-weekly=2": "letzte 3, 2 wöchentliche",
+      "keep-last=3,keep-daily=7,keep-weekly=4": "letzte 3, 7 tägl., 4 wöchentl.",
+      "keep-last=3,keep-daily=7,keep-weekly=4,keep-monthly=12": "letzte 3, 7 tägl., 4 wöchentl., 12 monatl.",
     },
     space: {
       full: (count, size) =>
-        `Bei ${count} Ständen brauchen die Sicherungen für die heutigen Daten bis zu ${size}.`,
-      shared: (size) =>
-        `Die Sicherungen brauchen für die heutigen Daten bis zu ${size}, danach nur die Änderungen.`,
-      free: (storage, size) => `Das Storage ${storage} hat ${size} frei.`,
+        `Bei ${count} Ständen brauchen die Sicherungen für die heutigen Daten etwa ${size}.`,
+      shared: (size) => `Die Sicherungen brauchen etwa ${size}, wenn sich täglich 1 % der Daten ändert.`,
+      needed: (size) => `Nötig sind ${size}.`,
+      free: (storage, size) => `Das Storage ${storage} hat Platz für ${size}.`,
       short: "Bewahren Sie weniger auf, oder wählen Sie ein anderes Storage.",
     },
     existing: {
@@ -91,6 +96,22 @@ export const deProtection: ProtectionText = {
         `Die Sicherungen auf ${nodes} lassen sich jetzt nicht auflisten. Zieht der Gast dorthin um, dünnt der Job auch sie aus, sofern sie nicht angeheftet sind.`,
       "same-node": (node) =>
         `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
+      "shorter-retention": (rules) =>
+        `Der Job bewahrt weniger Sicherungen auf (${rules}). Die üblichen 14 haben keinen Platz.`,
+      "no-room-for-restore": (node) =>
+        `Die Sicherungen werden nicht getestet, weil auf ${node} neben den Disks der Platz für eine Wiederherstellung fehlt.`,
+      "takes-restore-room": (node) =>
+        `Dem größten Gast von ${node} fehlt dann der Platz für eine Wiederherstellung oder ihren Test.`,
+      "full-by-kind": (storage) =>
+        `Jede Sicherung ist eine Vollsicherung, weil ${storage} kein lokales Verzeichnis mit einem Ordner „dump“ ist. Legen Sie für inkrementelle Sicherungen ein restic-Storage an.`,
+      "full-by-right": (privilege) =>
+        `Jede Sicherung ist eine Vollsicherung, weil Ihnen für ein restic-Storage das Recht ${privilege} fehlt.`,
+      "full-by-version": (version) =>
+        `Jede Sicherung ist eine Vollsicherung, weil einigen Knoten Kvorum ${version} fehlt. Aktualisieren Sie diese zuerst.`,
+      "full-by-program": (nodes) =>
+        `Jede Sicherung ist eine Vollsicherung, weil restic auf ${nodes} fehlt. Installieren Sie es zuerst.`,
+      "full-by-name": (storage) =>
+        `Jede Sicherung ist eine Vollsicherung, weil das Storage ${storage} deaktiviert ist oder woanders liegt.`,
     },
     note: (step) => {
       switch (step.kind) {
@@ -102,10 +123,14 @@ export const deProtection: ProtectionText = {
           return `HA wird auf ${step.nodes.join(", ")} dauerhaft aktiviert.`;
         case "manage":
           return step.settings.state === "stopped" ? "Die VM bleibt aus, bis Sie sie starten." : "";
-        case "schedule":
-          return step.holders.length > 0
-            ? `Ein Job läuft jede Nacht um ${step.settings.schedule} und legt jede Sicherung auf ${step.holders.join(" und ")} ab.`
-            : `Ein Job läuft jede Nacht um ${step.settings.schedule}.`;
+        case "add-storage":
+          return `Das Storage ${step.settings.storage} wird angelegt. Sein Passwort liegt neben den Sicherungen, daher genügt zum Wiederherstellen die Platte eines Knotens.`;
+        case "schedule": {
+          const { schedule, "restore-test-days": days } = step.settings;
+          const places =
+            step.holders.length > 0 ? ` und legt jede Sicherung auf ${step.holders.join(" und ")} ab` : "";
+          return `Ein Job läuft jede Nacht um ${schedule}${places}.${days ? ` Alle ${days} Tage testet er eine Sicherung.` : ""}`;
+        }
         case "back-up":
           return "Eine Sicherung wird gleich erstellt.";
         case "test":
@@ -130,6 +155,8 @@ export const deProtection: ProtectionText = {
           return "VM in HA aufnehmen";
         case "keep":
           return "Vorhandene Sicherungen dauerhaft behalten";
+        case "add-storage":
+          return `Storage ${step.settings.storage} anlegen`;
         case "schedule":
           return "Nächtliche Sicherung einrichten";
         case "back-up":

@@ -41,6 +41,8 @@ export const enProtection = {
         `Replication leaves out these local disks: ${disks}. Include them, or move them to a shared storage.`,
       bound: (mounts: string) =>
         `These bind mounts keep the container on its node: ${mounts}. Mark them as shared if every node has the same files.`,
+      "no-room-for-replica": (node: string) => `The replica does not fit on ${node}.`,
+      "no-room-for-backups": () => "Not even two backups fit.",
       unfit: (reason: string) => `No other node could start the VM: ${reason}.`,
     },
     open: (tab: string) => `Open ${tab}`,
@@ -49,17 +51,21 @@ export const enProtection = {
     spread: "spread over the nodes",
     bestHistory: "what suits each guest",
     bestStorage: "the safest for each guest",
+    bestRetention: "as many as fit",
+    incremental: "Incremental: store only the changes, where possible",
     retention: "Backups to keep",
     retentions: {
-      "keep-daily=3": "3 daily",
-      "keep-daily=7,keep-weekly=4": "7 daily, 4 weekly",
-      "keep-daily=7,keep-weekly=4,keep-monthly=12": "7 daily, 4 weekly, 12 monthly",
-    },
+      "keep-last=2": "last 2",
+      "keep-last=3,keep-weekly=2": "last 3, 2 weekly",
+      "keep-last=3,keep-daily=7,keep-weekly=4": "last 3, 7 daily, 4 weekly",
+      "keep-last=3,keep-daily=7,keep-weekly=4,keep-monthly=12": "last 3, 7 daily, 4 weekly, 12 monthly",
+    } as Record<string, string>,
     space: {
       full: (count: number, size: string) =>
-        `With ${count} kept, the backups need up to ${size} for today's data.`,
-      shared: (size: string) => `The backups need up to ${size} for today's data, and then only its changes.`,
-      free: (storage: string, size: string) => `The storage ${storage} has ${size} free.`,
+        `With ${count} kept, the backups need about ${size} for today's data.`,
+      shared: (size: string) => `The backups need about ${size}, if 1 % of the data changes each day.`,
+      needed: (size: string) => `That needs ${size}.`,
+      free: (storage: string, size: string) => `The storage ${storage} has room for ${size}.`,
       short: "Keep fewer, or choose another storage.",
     },
     existing: {
@@ -84,6 +90,22 @@ export const enProtection = {
       unlisted: (nodes: string) =>
         `The backups on ${nodes} can't be listed now. If the guest moves there, the job also prunes those, unless they are pinned.`,
       "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
+      "shorter-retention": (rules: string) =>
+        `The job keeps fewer backups (${rules}). The usual 14 don't fit.`,
+      "no-room-for-restore": (node: string) =>
+        `The backups are not tested, because a restore would not fit beside the disks on ${node}.`,
+      "takes-restore-room": (node: string) =>
+        `The largest guest of ${node} loses the room for a restore or its test.`,
+      "full-by-kind": (storage: string) =>
+        `Each backup is a full archive, because ${storage} is no local directory with a folder “dump”. For incremental backups, add a restic storage.`,
+      "full-by-right": (privilege: string) =>
+        `Each backup is a full archive, because you lack the privilege ${privilege} for a restic storage.`,
+      "full-by-version": (version: string) =>
+        `Each backup is a full archive, because some nodes lack Kvorum ${version}. Update them first.`,
+      "full-by-program": (nodes: string) =>
+        `Each backup is a full archive, because restic is missing on ${nodes}. Install it first.`,
+      "full-by-name": (storage: string) =>
+        `Each backup is a full archive, because the storage ${storage} is disabled or lies elsewhere.`,
     },
     /** Returns what the user should know about a step before it runs, or "". */
     note: (step: Step): string => {
@@ -96,10 +118,14 @@ export const enProtection = {
           return `HA will be enabled on ${step.nodes.join(", ")}, now and at every boot.`;
         case "manage":
           return step.settings.state === "stopped" ? "The VM stays off until you start it." : "";
-        case "schedule":
-          return step.holders.length > 0
-            ? `A job runs every night at ${step.settings.schedule}, and keeps each backup on ${step.holders.join(" and ")}.`
-            : `A job runs every night at ${step.settings.schedule}.`;
+        case "add-storage":
+          return `The storage ${step.settings.storage} will be added. Its password lies beside the backups, so one node's disk alone restores them.`;
+        case "schedule": {
+          const { schedule, "restore-test-days": days } = step.settings;
+          const places =
+            step.holders.length > 0 ? `, and keeps each backup on ${step.holders.join(" and ")}` : "";
+          return `A job runs every night at ${schedule}${places}.${days ? ` It tests one every ${days} days.` : ""}`;
+        }
         case "back-up":
           return "One backup is made now.";
         case "test":
@@ -124,6 +150,8 @@ export const enProtection = {
           return "Put the VM under HA";
         case "keep":
           return "Keep the existing backups for good";
+        case "add-storage":
+          return `Add the storage ${step.settings.storage}`;
         case "schedule":
           return "Schedule a backup for every night";
         case "back-up":

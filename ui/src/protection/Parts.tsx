@@ -8,7 +8,7 @@ import { bytes } from "../i18n/units";
 import { useVerdictText } from "../i18n/verdict";
 import { NEWEST } from "../replication/model";
 import { ModeField } from "../replication/ModeField";
-import { plain, SelectField, toOptions } from "../shell/fields";
+import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { hrefOf, tabFor } from "../shell/route";
 import { isVm, labelsOf, type Guest } from "../tree/model";
 import { worstOf } from "./Findings";
@@ -17,11 +17,13 @@ import {
   chosenSteps,
   common,
   isChosen,
+  lacksRoom,
   PARTS,
   tightest,
   type GuestPlan,
   type Obstacle,
   type Part,
+  type Shortage,
 } from "./plan";
 import { Mark } from "./Progress";
 
@@ -40,10 +42,23 @@ export function Parts(props: Props) {
   return PARTS.map((part) => <OnePart key={part} part={part} {...props} />);
 }
 
+/** Returns a function that adds the figures of what does not fit to a sentence. */
+function useFigures() {
+  const { t, language } = useLanguage();
+  const { protect: p } = useProtectionText();
+  return (text: string, shortage: Shortage | undefined): string => {
+    if (shortage === undefined) return text;
+    const { storage, node, need, free } = shortage;
+    const room = p.space.free(t.backup.on(storage, node), bytes(free, language));
+    return `${text} ${p.space.needed(bytes(need, language))} ${room}`;
+  };
+}
+
 function OnePart({ part, ...props }: Props & { part: Part }) {
   const t = useText();
   const { protect: p } = useProtectionText();
   const { levels } = useVerdictText();
+  const withFigures = useFigures();
   const { guests, plan, choices, onChange, onLeave } = props;
   const open = plan.guests.filter((guest) => guest[part].steps.length > 0);
   const isBlocked = plan.guests.some((guest) => guest[part].obstacle);
@@ -63,6 +78,7 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
           <strong>{p.parts[part]}</strong>
           {!isBlocked && <p>{guests.length > 1 ? p.noneLacks : done}</p>}
           <Obstacles part={part} {...props} />
+          {part === "backup" && <BackupFields {...props} />}
           {objections}
         </div>
       </div>
@@ -71,7 +87,12 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
   const isOn = choices[part] === undefined ? isChosen(plan, part) : choices[part] === 1;
   const chosen = open.filter((guest) => guest[part].state === "chosen");
   const notes = chosen.flatMap((guest) => guest[part].steps.map(p.note));
-  const warnings = open.flatMap((guest) => guest[part].warnings).filter(() => isOn || part === "ha");
+  // Guests with the same caution share it, with the figures of the first.
+  const warnings = new Map<string, Shortage | undefined>();
+  for (const { code, value, shortage } of open.flatMap((guest) => guest[part].warnings)) {
+    const text = p.warnings[code](code === "shorter-retention" ? (p.retentions[value] ?? value) : value);
+    if ((isOn || part === "ha") && !warnings.has(text)) warnings.set(text, shortage);
+  }
   return (
     <div className="kv-part" role="group" aria-label={p.parts[part]}>
       <Checkbox
@@ -90,8 +111,8 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
         {isOn && part === "ha" && <p>{t.ha.enableText}</p>}
         {isOn && part === "backup" && <BackupFields {...props} />}
         {notes.some(Boolean) && <p>{[...new Set(notes)].filter(Boolean).join(" ")}</p>}
-        {[...new Set(warnings.map(({ code, value }) => p.warnings[code](value)))].map((text) => (
-          <Alert key={text} component="p" isInline variant="warning" title={text} />
+        {[...warnings].map(([text, shortage]) => (
+          <Alert key={text} component="p" isInline variant="warning" title={withFigures(text, shortage)} />
         ))}
         <Obstacles part={part} {...props} />
         {objections}
@@ -160,10 +181,12 @@ function BackupFields({ plan, choices, onChange }: Props) {
   const { t, language } = useLanguage();
   const { protect: p } = useProtectionText();
   const scheduled = getting(plan, "backup", "schedule");
-  const [first] = scheduled;
-  if (first === undefined) return null;
-  const differ = scheduled.some(({ storage }) => storage !== first.storage);
-  const best = differ ? [{ value: "", label: p.bestStorage }] : [];
+  const blocked = plan.guests.filter(lacksRoom);
+  const offers = [...scheduled.map(({ guest }) => guest), ...blocked].map(({ storages }) => storages);
+  if (offers.length === 0) return null;
+  const [storage = "", ...otherStorages] = new Set(offers.map(([best]) => best));
+  const best = otherStorages.length > 0 ? [{ value: "", label: p.bestStorage }] : [];
+  const [retention = "", ...others] = new Set(scheduled.map((job) => job["prune-backups"]));
   const existing = plan.guests.flatMap(({ at_risk }) => at_risk).length;
   return (
     <>
@@ -171,8 +194,8 @@ function BackupFields({ plan, choices, onChange }: Props) {
         <SelectField
           id="storage"
           label={t.column.storage}
-          value={choices.storage ?? (differ ? "" : (first.storage ?? ""))}
-          options={[...best, ...plain(common(scheduled.map(({ guest }) => guest.storages)))]}
+          value={choices.storage ?? (otherStorages.length > 0 ? "" : storage)}
+          options={[...best, ...plain(common(offers))]}
           // The answer about existing backups was given for another storage.
           onChange={(storage) =>
             onChange({ ...choices, storage: storage || undefined, "prune-existing": undefined })
@@ -181,11 +204,17 @@ function BackupFields({ plan, choices, onChange }: Props) {
         <SelectField
           id="prune-backups"
           label={p.retention}
-          value={choices["prune-backups"] ?? first["prune-backups"] ?? ""}
-          options={toOptions(p.retentions)}
-          onChange={(rules) => onChange({ ...choices, "prune-backups": rules })}
+          value={choices["prune-backups"] ?? (others.length > 0 ? "" : retention)}
+          options={[{ value: "", label: p.bestRetention }, ...toOptions(p.retentions)]}
+          onChange={(rules) => onChange({ ...choices, "prune-backups": rules || undefined })}
         />
       </div>
+      <CheckField
+        id="incremental"
+        label={p.incremental}
+        checked={choices.incremental === 1}
+        onChange={(on) => onChange({ ...choices, incremental: on ? 1 : 0, "prune-existing": undefined })}
+      />
       {tightest(plan.space).map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
         const place = node === undefined ? storage : t.backup.on(storage, node);
         const size = bytes(need, language);
@@ -240,6 +269,8 @@ const REMEDIES: Partial<Record<Obstacle["code"], "cluster" | "storage" | "hardwa
   "job-storage": "storage",
   "no-storage": "storage",
   "no-target": "storage",
+  "no-room-for-replica": "storage",
+  "no-room-for-backups": "storage",
   "silent-storage": "storage",
   "no-snapshots": "hardware",
   excluded: "hardware",
@@ -254,8 +285,9 @@ interface ReasonProps {
   onLeave: () => void;
 }
 
-function Reason({ obstacle: { code, value }, guest, onLeave }: ReasonProps) {
+function Reason({ obstacle: { code, value, shortage }, guest, onLeave }: ReasonProps) {
   const t = useText();
+  const withFigures = useFigures();
   const { protect: p } = useProtectionText();
   if (code === "right") return t.rights.lacks(value);
   const remedy = REMEDIES[code];
@@ -265,7 +297,7 @@ function Reason({ obstacle: { code, value }, guest, onLeave }: ReasonProps) {
       : remedy && ({ view: "datacenter", tab: remedy } as const);
   return (
     <>
-      {p.obstacles[code](value)}{" "}
+      {withFigures(p.obstacles[code](value), shortage)}{" "}
       {route && (
         <a href={hrefOf(route)} onClick={onLeave}>
           {p.open(t.tab[route.tab])}

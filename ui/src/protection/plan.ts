@@ -9,6 +9,7 @@ export type Part = (typeof PARTS)[number];
 export type GuestPlan = Item<Plan["guests"]>;
 export type Step = Item<GuestPlan[Part]["steps"]>;
 export type Obstacle = NonNullable<GuestPlan[Part]["obstacle"]>;
+export type Shortage = NonNullable<Obstacle["shortage"]>;
 
 /** Returns the steps of a part that the task would take. */
 export const chosenSteps = (guest: GuestPlan, part: Part): Step[] =>
@@ -16,6 +17,9 @@ export const chosenSteps = (guest: GuestPlan, part: Part): Step[] =>
 
 export const isChosen = (plan: Plan, part: Part): boolean =>
   plan.guests.some((guest) => guest[part].state === "chosen");
+
+/** Returns whether other choices could give a guest the backups that don't fit now. */
+export const lacksRoom = (guest: GuestPlan): boolean => guest.backup.obstacle?.code === "no-room-for-backups";
 
 /** Returns whether a later plan shows that a step is done. An obstacle hides a part's steps. */
 export function isDone(later: GuestPlan | undefined, part: Part, { kind }: Step): boolean {
