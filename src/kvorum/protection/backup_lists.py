@@ -51,6 +51,8 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     """Whether the attempt to read them from the backup has failed."""
     name: int = 0
     """A checksum of the time in the newest backup's name, or 0. Its copies have the same one."""
+    damaged: bool = False
+    """Whether ``tested`` is the time at which damage was found, and not of a restore test."""
 
     @property
     def has_failed(self) -> bool:
@@ -95,6 +97,7 @@ def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
             test = None  # a backup that began after the damage was known has been read back in full
         if test is not None and entry.tested < test.time < _LAST_TIME and not entry.has_failed:
             entry = replace(entry, tested=test.time, passed=test.state == "ok", tested_backup=volume.ctime)
+            entry = replace(entry, damaged=test.damaged is not None)
         found[key] = entry
     return tuple(found[key] for key in sorted(found))
 

@@ -15,18 +15,22 @@ CHECK = "backups"
 
 async def find_problems(store: Store, verdicts: Verdicts) -> list[Problem]:
     """Returns a problem for each guest of this node whose backup is broken."""
+    local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
+    return [
+        _naming_job(_problem(vmid, verdict.type.noun, verdict.backup[0]), verdict.backup[0])
+        for vmid, verdict in verdicts.of_backups(local).items()
+        if verdict.backup_level is Level.BROKEN
+    ]
+
+
+def _problem(vmid: int, noun: str, finding: Statement) -> Problem:
     describe = {
         Code.BACKUP_FAILED: _failed,
         Code.BACKUP_OVERDUE: _overdue,
         Code.BACKUP_MISSING: _missing,
-        Code.BACKUP_TEST_FAILED: _test_failed,
+        Code.BACKUP_TEST_FAILED: _damaged if finding.cause == "damaged" else _test_failed,
     }
-    local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
-    return [
-        _naming_job(describe[verdict.backup[0].code](vmid, verdict.type.noun), verdict.backup[0])
-        for vmid, verdict in verdicts.of_backups(local).items()
-        if verdict.backup_level is Level.BROKEN
-    ]
+    return describe[finding.code](vmid, noun)
 
 
 def _naming_job(problem: Problem, finding: Statement) -> Problem:
@@ -69,6 +73,11 @@ def _missing(vmid: int, noun: str) -> Problem:
         remedy=f"Back the {noun} up now, and find out what has removed its backups.",
         values={"vmid": vmid},
     )
+
+
+def _damaged(vmid: int, noun: str) -> Problem:
+    message = f"The newest backup of {noun} {vmid} is damaged."
+    return replace(_test_failed(vmid, noun), message=message, values={"vmid": vmid, "cause": "damaged"})
 
 
 def _test_failed(vmid: int, noun: str) -> Problem:

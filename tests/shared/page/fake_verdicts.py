@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from functools import partial
 
 import fake_rights
 from aiohttp import web
 from fake_world import WORLD, Json, World, data
+from msgspec.structs import replace
 
 from kvorum.backup.jobs.coverage import covered
 from kvorum.backup.jobs.overdue import BackupState
@@ -18,12 +20,12 @@ from kvorum.guests.configs import parse_config
 from kvorum.ha.outlook.node_loss import Fate
 from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
 from kvorum.protection.layout import layout_of
-from kvorum.protection.methods.verdicts import VerdictRow, row_of
-from kvorum.protection.verdict import Facts, Ha, Job, judge
+from kvorum.protection.methods.verdicts import VerdictRow, results_of, row_of
+from kvorum.protection.verdict import Facts, Ha, Job, Verdict, judge
 from kvorum.replication.records.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.records.reports import Report, SyncState
 
-_NAS, _NIGHTLY = Place("nas"), Job(CalendarEvent.parse("02:00"))
+_NAS, _NIGHTLY = Place("nas"), CalendarEvent.parse("02:00")
 
 
 def _replica(world: World, vmid: int, row: Json) -> Freshness:
@@ -40,7 +42,7 @@ def _replica(world: World, vmid: int, row: Json) -> Freshness:
     )  # fmt: skip
 
 
-def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
+def _facts(world: World, vmid: int, past: Json, jobs: list[str]) -> Facts:
     guest = world.guests[vmid]
     settings = dict(world.details_of(vmid, guest).settings)
     lines = [*settings.pop("lxc", ()), *((k, v) for k, v in settings.items() if k != "description")]
@@ -48,12 +50,13 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
     is_managed = world.sid(vmid) in world.ha.resources
     cause = world.ha.causes.get(vmid, "") if is_managed else "unmanaged"
     fate = Fate(vmid, "" if cause else "pve3", Finding(cause) if cause else None)
+    record = BackupState(past.get("overdue", 0), past.get("last", 0), past.get("failed", 0))
     return Facts(
         vmid,
         guest["node"],
         layout_of(parse_config(vmid, "".join(f"{key}: {value}\n" for key, value in lines))),
-        jobs=[_NIGHTLY] * has_job,
-        record=BackupState(past.get("overdue", 0), past.get("last", 0), past.get("failed", 0)),
+        jobs=[Job(_NIGHTLY, id=id) for id in jobs],
+        record=replace(record, jobs=dict.fromkeys(jobs, record)),
         replicas=[
             _replica(world, vmid, row) for row in world.replication if row["id"].startswith(f"{vmid}-")
         ],
@@ -63,7 +66,7 @@ def _facts(world: World, vmid: int, past: Json, has_job: bool) -> Facts:
     )
 
 
-def rows(world: World, vmids: Iterable[int]) -> list[VerdictRow]:
+def _judged(world: World, vmids: Iterable[int]) -> dict[int, Verdict]:
     """A guest's last good backup exists, on a shared storage. HA's guests always get the target pve3."""
     now = time.time()
     past = {row["vmid"]: row for row in world.notifications.last}
@@ -74,13 +77,22 @@ def rows(world: World, vmids: Iterable[int]) -> list[VerdictRow]:
         Section("vzdump", id, {key: str(int(v) if isinstance(v, bool) else v) for key, v in job.items()})
         for id, job in world.backup_jobs.items()
     ]
-    with_job = covered(jobs, {vmid: guest["node"] for vmid, guest in world.guests.items()}, "")
+    owners = {vmid: guest["node"] for vmid, guest in world.guests.items()}
+    guests = {job.id: covered([job], owners, "") for job in jobs}
+    facts = (_facts(world, v, past.get(v, {}), [id for id in guests if v in guests[id]]) for v in vmids)
+    return {each.vmid: judge(each, stock, now) for each in facts}
 
-    def may(path: str, privilege: str) -> bool:
-        return fake_rights.may(world.granted, path, privilege)
 
-    facts = (_facts(world, v, past.get(v, {}), v in with_job) for v in vmids if may(f"/vms/{v}", "VM.Audit"))
-    return [row_of(judge(each, stock, now), may) for each in facts]
+def rows(world: World, vmids: Iterable[int]) -> list[VerdictRow]:
+    may = partial(fake_rights.may, world.granted)
+    visible = (vmid for vmid in vmids if may(f"/vms/{vmid}", "VM.Audit"))
+    return [row_of(each, may) for each in _judged(world, visible).values()]
+
+
+async def job_results(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    results = results_of(_judged(world, world.guests), partial(fake_rights.may, world.granted))
+    return data(results)
 
 
 async def verdicts(request: web.Request) -> web.Response:
@@ -89,5 +101,6 @@ async def verdicts(request: web.Request) -> web.Response:
 
 
 def add_routes(app: web.Application, api: str) -> None:
-    """Add the path of the verdicts."""
+    """Add the paths of the verdicts."""
     app.router.add_get(f"{api}/kvorum/cluster/protection", verdicts)
+    app.router.add_get(f"{api}/kvorum/cluster/backup-results", job_results)

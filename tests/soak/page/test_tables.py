@@ -78,6 +78,25 @@ def test_each_node_backs_up_its_own_selected_vms(page: Page, table: Locator, ser
     assert sent == [("/nodes/pve/vzdump", "100,101"), ("/nodes/pve2/vzdump", "102,110")]
 
 
+def test_selected_vms_are_backed_up_to_the_places_of_their_jobs(
+    page: Page, table: Locator, server: Any
+) -> None:
+    server.world.backups_elsewhere = {"pve": [], "pve2": []}
+    job = {"storage": "local", "schedule": "21:00"}
+    server.world.backup_jobs = {"a": job | {"vmid": "100", "second-node": "auto"}, "b": job | {"vmid": "101"}}
+    page.reload()
+    for vmid in (100, 101):
+        table.get_by_label(f"Select {vmid}").check()
+    act(table, "Back up")
+    press(page, "Back up")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    sent = [form for _, path, form in server.world.requests if path.endswith("/vzdump")]
+    assert [(form["vmid"], form.get("second-node"), form.get("remove")) for form in sent] == [
+        ("100", "auto", "0"),
+        ("101", None, None),
+    ]
+
+
 def test_tags_are_changed_on_many_vms_and_other_tags_stay(page: Page, table: Locator, server: Any) -> None:
     server.world.guests[100]["tags"] = details(server).settings["tags"] = "old;own"
     expect(table.locator(".kv-tags > span")).to_have_text(["old", "own"])

@@ -1,6 +1,7 @@
 /** The requests for a guest's backups. */
 
 import { useQuery } from "@tanstack/react-query";
+import { runOn } from "./backupJobs";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
 import { callAndRefresh, refreshAll } from "./live";
@@ -61,9 +62,7 @@ async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow
 
 /** Backs a guest up. Returns the UPID of the task. */
 export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
-  call("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(
-    () => void refreshAll(),
-  );
+  runOn(node, { vmid, compress: "zstd", ...options }).finally(() => void refreshAll());
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>

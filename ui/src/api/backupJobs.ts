@@ -26,6 +26,10 @@ export const changeJob = (id: string, settings: Parameters) => callAndRefresh("P
 
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 
+/** Gives all jobs that lack one a place off site. Even a failed request may have added the storage. */
+export const addOffsite = (settings: Parameters) =>
+  call("POST", "/kvorum/cluster/offsite", settings).finally(() => void refreshAll());
+
 /**
  * Runs a job on these nodes now, and returns the UPIDs of the tasks.
  * A node with none of the job's VMs starts no task.
@@ -47,7 +51,7 @@ export async function runJob(
 }
 
 /** An older node runs a job without the options that it does not know, as it does on the schedule. */
-async function runOn(node: string, options: Parameters): Promise<string> {
+export async function runOn(node: string, options: Parameters): Promise<string> {
   try {
     return await call("POST", `${nodePath(node)}/vzdump`, options);
   } catch (error) {

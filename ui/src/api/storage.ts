@@ -40,6 +40,10 @@ export async function deleteVolume(node: string, storage: string, volid: string)
   return startTask("DELETE", `${storagePath(node, storage)}/content/${encodeURIComponent(volid)}`);
 }
 
+/** Takes the damaged files out of a restic repository. Returns the UPID of the task. */
+export const repairStorage = (node: string, storage: string): Promise<string> =>
+  startTask("POST", `/kvorum${storagePath(node, storage)}/repair`);
+
 /** The answer of GET …/import-metadata, which describes the VM in an OVA or OVF file. */
 export type Appliance = Having<
   Answer<"/nodes/{}/storage/{}/import-metadata">,

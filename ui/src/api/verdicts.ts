@@ -8,6 +8,7 @@ import { outdate } from "./live";
 import { useFeed } from "./stream";
 
 const PATH = "/kvorum/cluster/protection";
+const RESULTS = "/kvorum/cluster/backup-results";
 const POLL_MS = 3000;
 /** A longer list is polled less often. */
 const MANY = 200;
@@ -17,6 +18,7 @@ const OVERVIEW_POLL_MS = 20_000;
 export type Verdict = Row<typeof PATH>;
 export type Finding = Item<Verdict["backup"]>;
 export type Level = Finding["level"];
+export type JobResult = Row<typeof RESULTS>;
 
 /** Returns the verdicts of all guests that the user may audit, or of one guest. */
 export const useVerdicts = (vmid?: number, intervalMs?: number) =>
@@ -24,6 +26,14 @@ export const useVerdicts = (vmid?: number, intervalMs?: number) =>
     queryKey: ["verdicts", vmid],
     queryFn: () => call("GET", PATH, { vmid }),
     refetchInterval: ({ state }) => intervalMs ?? ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
+  });
+
+/** Returns the result of each enabled backup job that has guests. `guests` is their number in the cluster. */
+export const useJobResults = (guests: number) =>
+  useQuery({
+    queryKey: ["verdicts", "jobs"],
+    queryFn: () => call("GET", RESULTS),
+    refetchInterval: guests > MANY ? MANY_POLL_MS : POLL_MS,
   });
 
 /** The overview stays open all day, so it polls seldom while events report the failure of a node. */

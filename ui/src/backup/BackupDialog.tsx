@@ -12,7 +12,8 @@ import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest } from "../tree/model";
-import { usualStorage } from "./places";
+import { copyTexts } from "./jobForm";
+import { copyOptions, furtherPlaces, usualStorage } from "./places";
 
 export function BackupDialog({
   guest,
@@ -26,9 +27,13 @@ export function BackupDialog({
   const t = useText();
   const { follow } = useTaskFocus();
   const [chosen, setStorage] = useState<string>();
-  const jobs = useJobsIf(useRights()("/", "Sys.Audit"));
+  const may = useRights();
+  const jobs = useJobsIf(may("/", "Sys.Audit"));
   const rows = useStorages(guest.node).data ?? [];
   const storage = chosen ?? usualStorage(guest, rows, jobs.data ?? []);
+  const places = furtherPlaces(guest, storage, jobs.data ?? [], may);
+  const copies = copyTexts(t.backupJobs, places);
+  const [isCopied, setCopied] = useState(true);
   const gaps = useMountGaps(guest);
   const [mode, setMode] = useState("snapshot");
   const [notes, setNotes] = useState("");
@@ -40,6 +45,7 @@ export function BackupDialog({
       follow(
         await backUp(guest.node, guest.vmid, {
           storage,
+          ...(isCopied ? copyOptions(places) : {}),
           mode,
           "notes-template": template,
           protected: isProtected ? 1 : undefined,
@@ -65,6 +71,15 @@ export function BackupDialog({
         onChange={setStorage}
         error={errors.storage}
       />
+      {copies.length > 0 && (
+        <CheckField
+          id="copies"
+          label={t.backup.copies}
+          description={copies.join("; ")}
+          checked={isCopied}
+          onChange={setCopied}
+        />
+      )}
       <SelectField
         id="mode"
         label={t.backup.mode}

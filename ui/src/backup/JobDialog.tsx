@@ -15,13 +15,13 @@ import { labelOf, type Cluster } from "../tree/model";
 import {
   activeRules,
   FLAGS,
+  hasSecondStorage,
   isComplete,
   NEW_JOB,
   printJob,
   readJob,
   readRules,
   RETENTIONS,
-  secondText,
   SELECTION_MODES,
   TEXTS,
   type JobForm,
@@ -29,7 +29,9 @@ import {
   type Selection,
   type SelectionMode,
 } from "./jobForm";
+import { OffsitePlace, SecondPlace, SecondRetention, useBackupStorages } from "./JobPlaces";
 import { MoreSettings } from "./MoreSettings";
+import { isOnEachNode } from "./places";
 import { RetentionFields } from "./RetentionFields";
 
 interface Props {
@@ -42,7 +44,7 @@ interface Props {
 export function JobDialog({ cluster, job, onClose }: Props) {
   const { backupJobs: t } = useText();
   const [before] = useState(job && readJob(job));
-  const storages = useBackupStorages();
+  const storages = useBackupStorages()?.map((each) => each.storage);
   const [draft, setDraft] = useState<JobForm>(before ?? NEW_JOB);
   const [id, setId] = useState("");
   const storage = draft.values.storage ?? storages?.[0] ?? "";
@@ -56,7 +58,8 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const usual = hasOlderNodes || draft.values.dumpdir ? "" : "1";
   const settings = choseSettings ? (draft.values.settings ?? "") : usual;
   const [choseSecond, setChoseSecond] = useState(job !== undefined);
-  const secondNode = usual && isOnEachNode(entry, cluster) && !entry?.nodes ? "auto" : "";
+  const hasOtherNode = entry !== undefined && isOnEachNode(entry) && !entry.nodes && cluster.nodes.length > 1;
+  const secondNode = usual && hasOtherNode ? "auto" : "";
   const second: JobForm["values"] = choseSecond ? {} : { "second-node": secondNode };
   const form: JobForm = { ...draft, retention, values: { ...draft.values, storage, settings, ...second } };
   const { errors, attempt, ...state } = useAttempt(
@@ -90,6 +93,12 @@ export function JobDialog({ cluster, job, onClose }: Props) {
     checked: form.values[name] === "1",
     onChange: (on: boolean) => set({ values: { ...form.values, [name]: on ? "1" : "" } }),
   });
+  const placeProps = {
+    values: form.values,
+    errors,
+    onChange: (changes: JobForm["values"]) => set({ values: { ...form.values, ...changes } }),
+  };
+  const testDays = Number(form.values["restore-test-days"]);
   return (
     <Dialog
       title={before ? t.editTitle : t.addTitle}
@@ -108,14 +117,14 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         error={errors.storage ?? (storages?.length === 0 ? t.noStorage : undefined)}
       />
       <SecondPlace
+        {...placeProps}
         cluster={cluster}
-        form={form}
-        errors={errors}
         onChange={(changes) => {
           setChoseSecond(true);
-          set(changes);
+          placeProps.onChange(changes);
         }}
       />
+      <OffsitePlace {...placeProps} />
       <SelectField
         id="retention"
         label={t.retention}
@@ -140,7 +149,11 @@ export function JobDialog({ cluster, job, onClose }: Props) {
           flagProps("settings").onChange(isOn);
         }}
       />
-      <CheckField {...flagProps("restore-test")} label={t.restoreTestLabel} description={t.restoreTestText} />
+      <CheckField
+        {...flagProps("restore-test")}
+        label={testDays > 0 ? t.restoreTestEvery(testDays) : t.restoreTestLabel}
+        description={t.restoreTestText}
+      />
       <SelectField
         {...fieldProps("node")}
         label={t.node}
@@ -156,6 +169,10 @@ export function JobDialog({ cluster, job, onClose }: Props) {
       />
       <Field {...fieldProps("comment")} label={t.comment} />
       <MoreSettings fieldProps={fieldProps} flagProps={flagProps} errors={errors}>
+        {form.values["restore-test"] === "1" && (
+          <Field {...fieldProps("restore-test-days")} holds="whole" label={t.restoreTestDays} />
+        )}
+        {hasSecondStorage(form.values) && <SecondRetention {...placeProps} />}
         {!before && <Field id="id" label={t.id} value={id} onChange={setId} error={errors.id} />}
       </MoreSettings>
     </Dialog>
@@ -171,57 +188,11 @@ function useStorageRetention(storage: string): string | undefined {
   return entry && t.storageKeeps(storage, counts.join(", ") || t.retentions.all);
 }
 
-/** Returns the storages that accept backups; undefined until the server has answered. */
-function useBackupStorages(): readonly string[] | undefined {
-  const entries = useStorageEntries().data;
-  return entries
-    ?.filter(({ content, disable }) => !disable && content.split(",").includes("backup"))
-    .map(({ storage }) => storage);
-}
-
 interface PartProps<Form> {
   cluster: Cluster;
   form: Form;
   errors: Readonly<Record<string, string>>;
   onChange: (changes: Partial<Form>) => void;
-}
-
-/** Returns whether each node has its own files on a storage, so that another node can keep a copy. */
-const isOnEachNode = (entry: { type: string; shared?: unknown } | undefined, { nodes }: Cluster): boolean =>
-  entry !== undefined && !entry.shared && ["dir", "btrfs"].includes(entry.type) && nodes.length > 1;
-
-/** Selects the node or the storage that keeps a second copy. A value has the form `NODE/STORAGE`. */
-function SecondPlace({ cluster, form: { values }, errors, onChange }: PartProps<JobForm>) {
-  const { backupJobs: t } = useText();
-  const storages = useBackupStorages() ?? [];
-  const first = useStorageEntries().data?.find(({ storage }) => storage === values.storage);
-  const nodes = isOnEachNode(first, cluster) ? ["auto", ...cluster.nodes.map(({ name }) => name)] : [];
-  const value = `${values["second-node"] ?? ""}/${values["second-storage"] ?? ""}`;
-  const others = storages.filter((storage) => storage !== values.storage);
-  const places = new Set([
-    "/",
-    ...nodes.map((node) => `${node}/`),
-    ...others.map((name) => `/${name}`),
-    value,
-  ]);
-  if (places.size === 1) return null;
-  return (
-    <SelectField
-      id="second-place"
-      label={t.second.label}
-      value={value}
-      options={[...places].map((place) => ({
-        value: place,
-        label: secondText(t, ...place.split("/")) || t.second.none,
-      }))}
-      hint={value === "/" ? undefined : t.second.hint}
-      error={errors["second-node"] ?? errors["second-storage"]}
-      onChange={(place) => {
-        const [node = "", storage = ""] = place.split("/");
-        onChange({ values: { ...values, "second-node": node, "second-storage": storage } });
-      }}
-    />
-  );
 }
 
 /** Selects a job's VMs. */

@@ -3,7 +3,7 @@
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
 import { changeJob, removeJob, runJob, useJobs, useUncovered, type BackupJob } from "../api/backupJobs";
-import { useVerdicts } from "../api/verdicts";
+import { useJobResults } from "../api/verdicts";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
@@ -12,7 +12,7 @@ import { Dialog } from "../shell/Dialog";
 import { Failure, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
-import { hrefOf } from "../shell/route";
+import { hrefOf, OFFSITE_HREF, useHash } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
@@ -20,8 +20,10 @@ import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
 import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
-import { printRun, secondText, selectionText } from "./jobForm";
-import { lastResult } from "./lastResult";
+import { copyTexts, printRun, selectionText } from "./jobForm";
+import { lacksOffsite } from "./offsite";
+import { OffsiteDialog } from "./OffsiteDialog";
+import { faultsOf } from "./results";
 
 type DialogState = { action: "add" } | { action: "edit" | "remove"; job: BackupJob };
 
@@ -38,6 +40,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const refused = useRights()("/", "Sys.Modify") ? undefined : t.rights.lacks("Sys.Modify");
   const selectionOf = (job: BackupJob) => selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
   const close = () => setDialog(undefined);
+  const addsOffsite = useHash() === OFFSITE_HREF;
   const run = (job: BackupJob) =>
     attempt(async () => {
       const online = cluster.nodes.filter(
@@ -61,6 +64,13 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
             {jobs.data.some((job) => job.settings) && (
               <RemedyButton remedy={{ kind: "keyFile" }} cluster={cluster} />
             )}
+            {jobs.data.some(lacksOffsite) && (
+              <Act
+                name={texts.offsite.add}
+                refused={refused}
+                onClick={() => location.replace(OFFSITE_HREF)}
+              />
+            )}
             <Act name={texts.add} refused={refused} onClick={() => setDialog({ action: "add" })} />
           </span>
         }
@@ -82,18 +92,22 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
             {(shown) =>
               shown.map((job) => {
                 const name = selectionOf(job);
-                const second = secondText(texts, job["second-node"], job["second-storage"]);
                 return (
                   <tr key={job.id}>
                     <th scope="row">
                       {name}
                       {job.comment && <div className="kv-quiet">{job.comment}</div>}
+                      {jobs.data.length > 1 && <div className="kv-quiet">{job.id}</div>}
                       <Trouble of={job} />
                     </th>
                     <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
                     <td className="kv-wide">
                       {job.dumpdir ?? job.storage}
-                      {second && <div className="kv-quiet">+ {second}</div>}
+                      {copyTexts(texts, job).map((text) => (
+                        <div key={text} className="kv-quiet">
+                          + {text}
+                        </div>
+                      ))}
                     </td>
                     <td>
                       <Result job={job} guests={cluster.guests} />
@@ -144,6 +158,12 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
         )}
       </Panel>
       <UncoveredGuests />
+      {addsOffsite && (
+        <OffsiteDialog
+          jobs={jobs.data.filter(lacksOffsite).map(selectionOf)}
+          onClose={() => location.replace(hrefOf({ view: "datacenter", tab: "backups" }))}
+        />
+      )}
       {dialog?.action === "add" && <JobDialog cluster={cluster} onClose={close} />}
       {dialog?.action === "edit" && <JobDialog cluster={cluster} job={dialog.job} onClose={close} />}
       {dialog?.action === "remove" && (
@@ -153,20 +173,26 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** The newest backup of a job's guests, or what is wrong with their backups. */
+/** A job's newest backup, and what is wrong with its backups. The server does not judge a disabled job. */
 export function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
   const { t, language } = useLanguage();
-  const { data, error } = useVerdicts();
+  const { data, error } = useJobResults(guests.length);
   if (error || !data) return error && t.unknown;
-  const { fault, last } = lastResult(job, guests, data);
-  if (fault) {
-    const look = fault.kind === "failed" || fault.kind === "missing" ? "kv-bad" : "kv-late";
-    return <span className={look}>{t.backupJobs[fault.kind](labelsOf(fault.guests))}</span>;
-  }
-  return last === undefined ? (
-    <span className="kv-quiet">{t.backupJobs.never}</span>
-  ) : (
-    dateAndTime(last, language)
+  const result = data.find(({ id }) => id === job.id);
+  if (result === undefined) return <span className="kv-quiet">–</span>;
+  const faults = faultsOf(result, t);
+  const namesOf = (vmids: ReadonlySet<number>) => labelsOf(guests.filter(({ vmid }) => vmids.has(vmid)));
+  if (result.last === undefined && faults.length === 0)
+    return <span className="kv-quiet">{t.backupJobs.never}</span>;
+  return (
+    <>
+      {result.last !== undefined && dateAndTime(result.last, language)}
+      {faults.map(({ text, isBroken, vmids }) => (
+        <div key={text} className={isBroken ? "kv-bad" : "kv-late"}>
+          {`${text}: ${namesOf(new Set(vmids))}`}
+        </div>
+      ))}
+    </>
   );
 }
 

@@ -22,6 +22,7 @@ interface Props {
 const FIELD_NAMES = [
   ...["id", "compress", "notes-template", "notification-mode", "mailto", "mailnotification"],
   ...["bwlimit", "ionice", "zstd", "lockwait", "stopwait", "script", "dumpdir"],
+  ...["restore-test-days", "second-prune-backups"],
 ];
 
 export function MoreSettings({ fieldProps, flagProps, errors, children }: Props) {
@@ -39,6 +40,7 @@ export function MoreSettings({ fieldProps, flagProps, errors, children }: Props)
     >
       <summary>{t.more}</summary>
       <div>
+        {children}
         <SelectField {...fieldProps("compress")} label={t.compress} options={toOptions(t.compressions)} />
         <CheckField {...flagProps("repeat-missed")} label={t.repeatMissed} description={t.repeatMissedText} />
         <CheckField {...flagProps("protected")} label={t.protected} />
@@ -65,7 +67,6 @@ export function MoreSettings({ fieldProps, flagProps, errors, children }: Props)
         {numberField("zstd", t.zstdHint)}
         <Field {...fieldProps("script")} label={t.script} hint={t.scriptHint} />
         <Field {...fieldProps("dumpdir")} label={t.dumpdir} hint={t.dumpdirHint} />
-        {children}
       </div>
     </details>
   );

@@ -4,14 +4,21 @@ import { useText } from "../i18n/text";
 import { Field } from "../shell/form";
 import { RULES, type Rules } from "./jobForm";
 
-export function RetentionFields({ rules, onChange }: { rules: Rules; onChange: (rules: Rules) => void }) {
+interface Props {
+  rules: Rules;
+  onChange: (rules: Rules) => void;
+  /** Tells the ids apart where a form has these fields twice. */
+  prefix?: string;
+}
+
+export function RetentionFields({ rules, onChange, prefix = "" }: Props) {
   const { backupJobs: t } = useText();
   return (
     <div className="kv-rules">
       {RULES.map((rule) => (
         <Field
           key={rule}
-          id={rule}
+          id={prefix + rule}
           holds="whole"
           label={t.rules[rule]}
           value={rules[rule] ?? ""}

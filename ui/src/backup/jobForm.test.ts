@@ -119,3 +119,23 @@ it("an immediate run gets the job's options, but not its schedule", () => {
     "prune-backups": "keep-daily=7,keep-weekly=4",
   });
 });
+
+describe("a job with further places", () => {
+  const further = { "second-storage": "usb", "second-prune-backups": "keep-last=2", "offsite-storage": "s3" };
+  const before = readJob({ ...NIGHTLY, ...further, "restore-test-days": 30 });
+  const changed = (values: object) =>
+    printJob({ ...before, values: { ...before.values, ...values } }, before);
+
+  it("keeps them when something else changes", () => {
+    expect(before.values).toMatchObject({ ...further, "restore-test-days": "30" });
+    expect(changed({ comment: "new" })).toEqual({ comment: "new" });
+  });
+
+  it("loses the second storage's retention with that storage", () => {
+    const deleted = "second-storage,second-prune-backups";
+    expect(changed({ "second-storage": "", "second-node": "auto" })).toEqual({
+      "second-node": "auto",
+      delete: deleted,
+    });
+  });
+});

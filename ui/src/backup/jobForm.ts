@@ -3,6 +3,7 @@
 import type { BackupJob } from "../api/backupJobs";
 import type { Parameters } from "../api/client";
 import type { Dictionary } from "../i18n/en";
+import type { FurtherPlaces } from "./places";
 
 /** How a job selects its VMs. */
 export const SELECTION_MODES = ["all", "exclude", "vmid", "pool"] as const;
@@ -26,6 +27,7 @@ export const FLAGS = ["restore-test", "repeat-missed", "protected", "settings"] 
 /** Settings that are texts or numbers, in the order of the form. */
 export const TEXTS = [
   ...["schedule", "storage", "second-node", "second-storage", "node", "mode", "compress", "comment"],
+  ...["offsite-storage", "second-prune-backups", "restore-test-days"],
   ...["notes-template", "notification-mode", "mailto", "mailnotification"],
   ...["bwlimit", "ionice", "zstd", "lockwait", "stopwait", "script", "dumpdir"],
 ] as const;
@@ -118,6 +120,17 @@ export function secondText({ second }: Dictionary["backupJobs"], node = "", stor
   ];
   return parts.filter(Boolean).join(", ");
 }
+
+/** Describes each place that gets a copy of a job's backups. */
+export const copyTexts = (t: Dictionary["backupJobs"], places: FurtherPlaces): string[] =>
+  [
+    secondText(t, places["second-node"], places["second-storage"]),
+    places["offsite-storage"] ? t.offsite.place(places["offsite-storage"]) : "",
+  ].filter(Boolean);
+
+/** Returns whether the second place is another storage. Only then can it have a retention of its own. */
+export const hasSecondStorage = (values: Values): boolean =>
+  Boolean(values["second-storage"]) && values["second-storage"] !== values.storage;
 
 /** Describes the VMs of a job in words. `nameOf` returns the name of a VM by its ID. */
 export function selectionText(
@@ -216,6 +229,7 @@ function settingsOf({ enabled, retention, rules, values }: JobForm): Record<stri
   const { remove = "", ...others } = values;
   const settings = {
     ...others,
+    "second-prune-backups": hasSecondStorage(values) ? (values["second-prune-backups"] ?? "") : "",
     enabled: enabled ? "" : "0",
     remove: retention === "all" ? remove : "",
     "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: printRules(rules) }[

@@ -3,12 +3,13 @@
 import { useState, type ReactNode } from "react";
 import { Checkbox } from "@patternfly/react-core";
 import { actOnMany } from "../api/actions";
-import { runJob } from "../api/backupJobs";
+import { runJob, useJobsIf } from "../api/backupJobs";
 import { joinErrors } from "../api/client";
 import { changeTags } from "../api/guest";
 import { refreshAll } from "../api/live";
 import { changePool, usePools } from "../api/pools";
 import { useRights } from "../api/rights";
+import { copyOptions, furtherPlaces, jobOf } from "../backup/places";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField } from "../shell/fields";
@@ -146,22 +147,34 @@ function Backup(props: FormProps) {
       .map(({ name }) => name),
   );
   const storages = first.filter((name) => others.every((names) => names.includes(name)));
-  const [storage, setStorage] = useState(storages[0] ?? "");
+  const may = useRights();
+  const { data: jobs = [], isLoading } = useJobsIf(may("/", "Sys.Audit"));
+  const [chosen, setStorage] = useState<string>();
+  const usual = new Set(props.guests.map((guest) => jobOf(guest, storages, jobs)?.storage));
+  const storage = chosen ?? (usual.size === 1 ? [...usual][0] : undefined) ?? storages[0] ?? "";
+  const copiesOf = (guest: Guest) => copyOptions(furtherPlaces(guest, storage, jobs, may));
   // After an error, a second attempt must not repeat the backups that have begun.
-  const [upids] = useState(() => new Map<string, string | undefined>());
+  const [upids] = useState(() => new Map<number, string | undefined>());
   const send = async () => {
+    // One task takes the guests of a node whose jobs copy to the same places.
+    const runs = new Map<string, [Guest, ...Guest[]]>();
+    for (const guest of props.guests.filter(({ vmid }) => !upids.has(vmid))) {
+      const key = JSON.stringify([guest.node, copiesOf(guest)]);
+      runs.set(key, [...(runs.get(key) ?? []), guest] as [Guest, ...Guest[]]);
+    }
     await sendEach(
-      nodes.map(({ name }) => name).filter((name) => !upids.has(name)),
-      String,
-      async (name) => {
-        const vmid = idsOf(props.guests.filter(({ node }) => node === name)).join();
-        upids.set(name, (await runJob([name], { vmid, storage, compress: "zstd" }))[0]);
+      [...runs.values()],
+      ([{ node }]) => node,
+      async (guests) => {
+        const options = { vmid: idsOf(guests).join(), storage, compress: "zstd", ...copiesOf(guests[0]) };
+        const [upid] = await runJob([guests[0].node], options);
+        for (const { vmid } of guests) upids.set(vmid, upid);
       },
     );
     return [...upids.values()][0];
   };
   return (
-    <Frame {...props} ready={storage !== ""} send={send}>
+    <Frame {...props} ready={storage !== "" && !isLoading} send={send}>
       <SelectField
         id="storage"
         label={t.backup.storage}

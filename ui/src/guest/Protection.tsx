@@ -1,10 +1,11 @@
 /** Shows the server's verdict about a guest's backup, replica and HA. Each part links to its view. */
 
 import { Button } from "@patternfly/react-core";
+import { useRights } from "../api/rights";
 import { setNeed, useVerdicts, type Finding } from "../api/verdicts";
 import { useText } from "../i18n/text";
 import { useVerdictText } from "../i18n/verdict";
-import { Findings, findingsOf, type Part } from "../protection/Findings";
+import { Findings, findingsOf, remedyOf, type Part } from "../protection/Findings";
 import { awaitsNode } from "../protection/offer";
 import { Failure, useAttempt } from "../shell/form";
 import { Act, Facts, Panel } from "../shell/parts";
@@ -30,6 +31,7 @@ export function Protection({ guest, cluster }: Props) {
   const { begin } = useGuestActions();
   const refusal = useRefusal(guest, cluster);
   const refused = refusal(privilegeFor("protect"));
+  const changesJobs = useRights()("/", "Sys.Modify");
   const { failure, attempt } = useAttempt();
   const waiver = (need: Part, { code }: Finding) => {
     const isWaived = code === `${need}-needless`;
@@ -56,7 +58,7 @@ export function Protection({ guest, cluster }: Props) {
         findings={findings}
         action={waiver(name, findings[0])}
         nowMs={dataUpdatedAt}
-        linkOf={(_, index) => (index === 0 ? href : undefined)}
+        linkOf={(finding, index) => (index === 0 ? href : changesJobs ? remedyOf(finding) : undefined)}
       />
     );
   };

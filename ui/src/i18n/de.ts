@@ -544,6 +544,7 @@ export const de: Dictionary = {
       qmrestore: "VM {id} wiederherstellen",
       snapshotjob: "Snapshot-Job",
       snapshotjobclear: "Snapshots von Job {id} löschen",
+      repair: "Storage {id} reparieren",
       backupcopy: "Sicherungen kopieren",
       restoretest: "Sicherung von {id} testen",
       vncproxy: "Konsole von",

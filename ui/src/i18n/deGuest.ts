@@ -240,6 +240,8 @@ export const deGuest: Shape<typeof enGuest> = {
     never: "Noch keiner",
     passed: (age) => `Vor ${age} bestanden`,
     failed: (age) => `Vor ${age} fehlgeschlagen`,
+    damaged: (age) => `Beschädigt, erkannt vor ${age}`,
+    copies: "Auch an die anderen Orte des Jobs kopieren",
     kept: "Angeheftet",
     earlier: "Gehört zu einer anderen VM mit dieser ID",
     test: "Testen",

@@ -29,7 +29,7 @@ export const deLists: Shape<typeof enLists> = {
         "speicher datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd verzeichnis restic s3 pbs vorlagen esxi vmware",
       networks: "privat sdn vnet zone vxlan nat dhcp dns portweiterleitung portfreigabe forward",
       coverage: "absicherung schutz lücken gelöscht wiederherstellen restore",
-      backups: "backup jobs zeitplan aufbewahrung vzdump",
+      backups: "backup jobs zeitplan aufbewahrung vzdump extern offsite s3 sftp",
       replication: "replikat drbd spiegel",
       ha: "hochverfügbarkeit regeln gruppen failover affinität fencing watchdog",
       notifications: "e-mail email smtp webhook gotify ntfy telegram discord slack alarm matcher",

@@ -246,6 +246,16 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die neueste Sicherung von {guest} hat den Restore-Test nicht bestanden.|Sichern Sie die VM erneut, und testen Sie die neue Sicherung.",
     "backup-missing":
       "Von {guest} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
+    "backup-test-failed/damaged":
+      "Die neueste Sicherung von {guest} ist beschädigt.|Sichern Sie den Gast erneut. Einen restic-Storage reparieren Sie vorher.",
+    "backup-failed/job":
+      "Job {job} konnte {guest} nicht sichern.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und führen Sie den Job erneut aus.",
+    "backup-overdue/job":
+      "Job {job} hat keine aktuelle Sicherung von {guest}.|Führen Sie den Job jetzt aus, und prüfen Sie, ob der Knoten zur Zeit des Jobs läuft.",
+    "backup-test-failed/job":
+      "Die neueste Sicherung von {guest} aus Job {job} hat den Restore-Test nicht bestanden.|Führen Sie den Job erneut aus, und testen Sie die neue Sicherung.",
+    "backup-missing/job":
+      "Job {job} hat keine Sicherung von {guest} mehr.|Führen Sie den Job jetzt aus, und klären Sie, was seine Sicherungen entfernt hat.",
     "backup-package-missing":
       "Dem Sicherungsjob {job} fehlt das Paket lzop.|Führen Sie „apt install lzop“ aus, oder stellen Sie den Job auf zstd um.",
     "cluster-update-stopped":

@@ -64,6 +64,10 @@ export const deStorage: Shape<typeof enStorage> = {
     ofGuest: (vmid) => `Gehört zu VM ${vmid}. Löschen Sie sie dort unter Hardware.`,
   },
   restic: {
+    repair: "Reparieren",
+    repairAsk: (storage) => `${storage} reparieren?`,
+    repairText:
+      "Dabei werden alle Sicherungen gelesen und beschädigte Dateien aussortiert. Das kann Stunden dauern. Sichern Sie die Gäste danach erneut, um die verlorenen Daten zu ersetzen.",
     again: "Passwort wiederholen",
     differs: "Die beiden Passwörter stimmen nicht überein.",
     removeText:

@@ -96,6 +96,12 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   "Password or secret key": "Passwort oder Secret Key",
   "The password at a REST server, or the secret key for S3.":
     "Das Passwort am REST-Server oder der Secret Key für S3.",
+  "Password in the folder": "Passwort im Ordner",
+  "Keep a random password in the repository's folder, for root only. Its disk alone then restores the guests, also for a thief.":
+    "Ein zufälliges Passwort liegt im Ordner des Repositorys, nur für root lesbar. Zum Wiederherstellen genügt dann dessen Festplatte, auch einem Dieb.",
+  "Append-only server": "Append-only-Server",
+  "The server refuses to delete anything. So the cluster never prunes there.":
+    "Der Server lässt kein Löschen zu. Der Cluster räumt dort deshalb nie auf.",
   "Encryption password": "Passwort für die Verschlüsselung",
   "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.":
     "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",

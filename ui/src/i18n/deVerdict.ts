@@ -12,29 +12,36 @@ export const deVerdict: VerdictText = {
   demand: "Rückgängig",
   toJobs: "Jobs ändern",
   toStorages: "Storage hinzufügen",
+  ofJob: (text, job) => `${text} (Job ${job})`,
   findings: {
     "backup-ok": ({ age, storage }) => `vor ${age}${storage && `, auf ${storage}`}`,
     "backup-none": () => "fehlt",
-    "backup-pending": ({ age }) => (age ? `vor ${age}; der Job lief noch nicht` : "steht noch aus"),
+    "backup-pending": ({ age, storage }) =>
+      age ? `vor ${age}; der Job lief noch nicht` : `steht${storage && ` auf ${storage}`} noch aus`,
     "backup-no-job": ({ age }) => `vor ${age}, aber in keinem Job`,
-    "backup-missing": () => "keine Sicherung mehr vorhanden",
-    "backup-overdue": ({ age }) => `überfällig${age && `, zuletzt vor ${age}`}`,
-    "backup-failed": ({ age }) => `vor ${age} fehlgeschlagen`,
+    "backup-missing": ({ storage }) => `keine Sicherung mehr vorhanden${storage && ` auf ${storage}`}`,
+    "backup-overdue": ({ age, storage }) =>
+      `überfällig${storage && ` auf ${storage}`}${age && `, zuletzt vor ${age}`}`,
+    "backup-failed": ({ age, storage }) => `vor ${age}${storage && ` auf ${storage}`} fehlgeschlagen`,
     "backup-unknown": ({ storage, node, cause }) =>
       `unbekannt${storage && ` auf ${storage}`}${node && ` (${node})`}: ${cause}`,
     "backup-beside-disk": ({ cause }) =>
       `auf demselben ${cause ? "Datenträger" : "Storage"} wie die Festplatten`,
     "backup-second-offline": ({ storage, node }) =>
-      `der andere Ort ist offline${storage && `: ${storage}`}${node && ` auf ${node}`}`,
+      `einer ihrer Orte ist offline${storage && `: ${storage}`}${node && ` auf ${node}`}`,
+    "backup-copy-missing": ({ storage, node, age }) =>
+      `keine aktuelle Kopie${storage && ` auf ${storage}`}${node && ` (${node})`}${age && `, zuletzt vor ${age}`}`,
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,
-    "backup-in-cluster": () => "keine Sicherung außerhalb des Clusters, etwa auf einer USB-Platte",
-    "backup-test-failed": ({ age, storage }) =>
-      `vor ${age}${storage && `, auf ${storage}`}: Restore-Test fehlgeschlagen`,
+    "backup-in-cluster": () => "keine Sicherung außerhalb des Clusters: externen Ort hinzufügen",
+    "backup-test-failed": ({ age, storage, cause }) =>
+      `vor ${age}${storage && `, auf ${storage}`}: ${cause || "Restore-Test fehlgeschlagen"}`,
     "backup-needless": () => "nicht nötig",
-    "test-passed": ({ age }) => `Restore-Test vor ${age} bestanden`,
-    "test-failed": ({ age }) => `Restore-Test vor ${age} fehlgeschlagen`,
+    "test-passed": ({ age, cause }) =>
+      `Restore-Test${cause && " einer älteren Sicherung"} vor ${age} bestanden`,
+    "test-failed": ({ age, cause }) =>
+      cause ? `eine Kopie ist ${cause}, erkannt vor ${age}` : `Restore-Test vor ${age} fehlgeschlagen`,
     "test-none": () => "noch kein Restore-Test",
     "replica-ok": ({ node, age }) => `auf ${node}, ${age} alt`,
     "replica-complete": ({ node }) => `auf ${node}, vollständig`,
@@ -69,6 +76,7 @@ export const deVerdict: VerdictText = {
     "too-old": "der Knoten braucht ein Upgrade",
     unlisted: "wird gerade geprüft",
     unreadable: "die Sicherung ist nicht lesbar",
+    damaged: "beschädigt",
     folder: "sie ging in einen Ordner außerhalb aller Storages",
     "lacks-disk": "eine Festplatte fehlt",
     "disk-replaced": "eine Festplatte wurde ersetzt",

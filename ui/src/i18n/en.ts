@@ -525,6 +525,7 @@ export const en = {
       qmrestore: "Restore VM",
       snapshotjob: "Snapshot job",
       snapshotjobclear: "Delete the snapshots of job",
+      repair: "Repair storage",
       backupcopy: "Copy backups",
       restoretest: "Test a backup of",
       vncproxy: "Console of",

@@ -235,6 +235,8 @@ export const enGuest = {
     never: "None yet",
     passed: (age: string) => `Passed ${age} ago`,
     failed: (age: string) => `Failed ${age} ago`,
+    damaged: (age: string) => `Damaged, found ${age} ago`,
+    copies: "Also copy it to the job's other places",
     kept: "Pinned",
     earlier: "Belongs to another VM with this ID",
     test: "Test",

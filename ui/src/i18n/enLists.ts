@@ -29,7 +29,7 @@ export const enLists = {
         "datastore nas nfs smb cifs samba zfs btrfs lvm iscsi san ceph cephfs rbd directory restic s3 pbs templates esxi vmware",
       networks: "private sdn vnet zone vxlan nat dhcp dns port forward",
       coverage: "protection gaps deleted restore",
-      backups: "jobs schedule retention vzdump",
+      backups: "jobs schedule retention vzdump offsite s3 sftp",
       replication: "replica drbd mirror",
       ha: "high availability rules groups failover affinity fencing watchdog",
       notifications: "email mail smtp webhook gotify ntfy telegram discord slack alerts matcher",

@@ -97,6 +97,13 @@ export const enProblems = {
     "backup-overdue": "{guest} has no recent backup, although it has a backup job.|",
     "backup-test-failed": "The newest backup of {guest} has failed its restore test.|",
     "backup-missing": "No backup of {guest} is left, although it has a backup job.|",
+    "backup-test-failed/damaged":
+      "The newest backup of {guest} is damaged.|Back it up again. Repair a restic storage first.",
+    "backup-failed/job":
+      "Job {job} has failed to back up {guest}.|Read the log of its task, and check the job's storage. Then run the job again.",
+    "backup-overdue/job": "Job {job} has no recent backup of {guest}.|",
+    "backup-test-failed/job": "The newest backup of {guest} by job {job} has failed its restore test.|",
+    "backup-missing/job": "No backup of {guest} by job {job} is left.|",
     "guest-disk-failed":
       "A disk of {guest} has failed: {reason}.|Mend its storage, or restart it from its replica on {node}.",
     "guest-disk-errors": "A disk of {guest} has failed: {reason}.|",

@@ -56,6 +56,10 @@ export const enStorage = {
     ofGuest: (vmid: number) => `It belongs to VM ${vmid}. Delete it under Hardware of that VM.`,
   },
   restic: {
+    repair: "Repair",
+    repairAsk: (storage: string) => `Repair ${storage}?`,
+    repairText:
+      "This reads all backups, which can take hours, and takes damaged files out of use. Back the guests up again afterwards, so that the lost data is replaced.",
     again: "Repeat the password",
     differs: "The two passwords are different.",
     removeText:

@@ -19,25 +19,31 @@ export interface Values {
 const findings: Record<Finding["code"], (values: Values) => string> = {
   "backup-ok": ({ age, storage }) => `${age} ago${storage && `, on ${storage}`}`,
   "backup-none": () => "none",
-  "backup-pending": ({ age }) => (age ? `${age} ago; the job has not run yet` : "none yet"),
+  "backup-pending": ({ age, storage }) =>
+    age ? `${age} ago; the job has not run yet` : `none yet${storage && ` on ${storage}`}`,
   "backup-no-job": ({ age }) => `${age} ago, but in no job`,
-  "backup-missing": () => "no backup is left",
-  "backup-overdue": ({ age }) => `overdue${age && `, last ${age} ago`}`,
-  "backup-failed": ({ age }) => `failed ${age} ago`,
+  "backup-missing": ({ storage }) => `no backup is left${storage && ` on ${storage}`}`,
+  "backup-overdue": ({ age, storage }) =>
+    `overdue${storage && ` on ${storage}`}${age && `, last ${age} ago`}`,
+  "backup-failed": ({ age, storage }) => `failed ${age} ago${storage && ` on ${storage}`}`,
   "backup-unknown": ({ storage, node, cause }) =>
     `unknown${storage && ` on ${storage}`}${node && ` (${node})`}: ${cause}`,
   "backup-beside-disk": ({ cause }) => `on the same ${cause ? "device" : "storage"} as the disks`,
   "backup-second-offline": ({ storage, node }) =>
-    `its other place is offline${storage && `: ${storage}`}${node && ` on ${node}`}`,
+    `one of its places is offline${storage && `: ${storage}`}${node && ` on ${node}`}`,
+  "backup-copy-missing": ({ storage, node, age }) =>
+    `no recent copy${storage && ` on ${storage}`}${node && ` (${node})`}${age && `, last ${age} ago`}`,
   "backup-on-node": () => "on the same node as the disks",
   "backup-leaves-out": ({ names }) => `leaves out ${names}`,
   "backup-lacks": ({ names }) => `the newest lacks ${names}`,
-  "backup-in-cluster": () => "no backup outside the cluster, such as on a USB disk",
-  "backup-test-failed": ({ age, storage }) =>
-    `${age} ago${storage && `, on ${storage}`}: restore test failed`,
+  "backup-in-cluster": () => "no backup outside the cluster: add a place off site",
+  "backup-test-failed": ({ age, storage, cause }) =>
+    `${age} ago${storage && `, on ${storage}`}: ${cause || "restore test failed"}`,
   "backup-needless": () => "not needed",
-  "test-passed": ({ age }) => `restore test passed ${age} ago`,
-  "test-failed": ({ age }) => `restore test failed ${age} ago`,
+  "test-passed": ({ age, cause }) =>
+    cause ? `an older backup passed its restore test ${age} ago` : `restore test passed ${age} ago`,
+  "test-failed": ({ age, cause }) =>
+    cause ? `a copy was found ${cause} ${age} ago` : `restore test failed ${age} ago`,
   "test-none": () => "no restore test yet",
   "replica-ok": ({ node, age }) => `on ${node}, ${age} old`,
   "replica-complete": ({ node }) => `on ${node}, has everything`,
@@ -74,6 +80,7 @@ const causes: Readonly<Partial<Record<string, string>>> = {
   "too-old": "the node needs an upgrade",
   unlisted: "being checked",
   unreadable: "the backup can't be read",
+  damaged: "damaged",
   folder: "it went to a folder outside all storages",
   "lacks-disk": "it lacks a disk",
   "disk-replaced": "a disk was replaced",
@@ -94,6 +101,7 @@ export const enVerdict = {
   demand: "Undo",
   toJobs: "Change the jobs",
   toStorages: "Add a storage",
+  ofJob: (text: string, job: string) => `${text} (job ${job})`,
   findings,
   causes,
 };

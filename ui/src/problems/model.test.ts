@@ -1,8 +1,9 @@
 import { expect, test } from "vitest";
 import manual from "../../../docs/reference/problems.md?raw";
 import type { Problem } from "../api/problems";
+import { en } from "../i18n/en";
 import { readCluster } from "../tree/model";
-import { placeOf, remedyOf, viewsFor } from "./model";
+import { allProblems, placeOf, remedyOf, viewsFor } from "./model";
 
 /** The codes without a button or a link of their own. The user may not see the cause, or the list is the view. */
 const WITHOUT = [
@@ -53,4 +54,16 @@ test("a missing bridge has a button only if the button creates that bridge", () 
     remedyOf(problem("guest-bridge-missing", "guest", "100", { bridge }), cluster);
   expect(remedy("vmbr0")).toEqual({ kind: "bridge", node: "n1" });
   expect(remedy("vmbr7")).toBeUndefined();
+});
+
+test("a problem about one job's backups does not speak of all backups", () => {
+  const rows = [{}, { job: "usb" }].map((job) =>
+    problem("backup-missing", "guest", "100", { vmid: 100, ...job }),
+  );
+  expect(allProblems(rows, cluster, en).map(({ message }) => message)).toEqual([
+    "No backup of VM 100 is left, although it has a backup job.",
+    "No backup of VM 100 by job usb is left.",
+  ]);
+  expect(rows.map((row) => placeOf(row, cluster)?.view)).toEqual(["guest", "datacenter"]);
+  expect(rows.map((row) => remedyOf(row, cluster)?.kind)).toEqual(["guest", undefined]);
 });

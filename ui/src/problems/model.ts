@@ -27,7 +27,8 @@ const worded = (row: Problem): Problem => ({
 
 /** Fills the dictionary's sentences with the values. Keeps the server's sentences if anything is missing. */
 function translated(row: Problem, guests: ReadonlyMap<number, Guest>, t: Dictionary): Problem {
-  const key = [`${row.code}/${row.values.cause ?? ""}`, row.code].find((each) =>
+  const ofJob = row.values.job === undefined ? [] : [`${row.code}/job`];
+  const key = [`${row.code}/${row.values.cause ?? ""}`, ...ofJob, row.code].find((each) =>
     Object.hasOwn(t.problemTexts, each),
   );
   const texts = key === undefined ? undefined : t.problemTexts[key];
@@ -67,6 +68,10 @@ const PROTECTION_CODES = new Set([
   "ha-unprotected",
 ]);
 
+/** The guest's other backups may be fine, so such a problem is mended in the list of jobs. */
+const isOfBackupJob = ({ code, values }: Pick<Problem, "code" | "values">): boolean =>
+  /^backup-(failed|overdue|missing)$/.test(code) && values.job !== undefined;
+
 /** Returns the remedy that the API has for a problem, if there is one. */
 export function remedyOf({ code, object, values }: Problem, cluster: Cluster): Remedy | undefined {
   const guest =
@@ -85,6 +90,7 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
     return isOffline(cluster, String(values.target))
       ? undefined
       : { kind: "replicate", node: guest.node, job: String(values.job) };
+  if (isOfBackupJob({ code, values })) return undefined;
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-disk-failed") {
     const [node, job] = [String(values.node), String(values.job)];
@@ -183,6 +189,7 @@ export const viewsFor = (code: string): Views | undefined =>
 export function placeOf({ code, object, nodes, values }: Problem, cluster: Cluster): Route | undefined {
   const tab = FILE_TABS.find(([pattern]) => pattern.test(String(values.file)))?.[1];
   if (tab !== undefined) return { view: "datacenter", tab };
+  if (isOfBackupJob({ code, values })) return { view: "datacenter", tab: "backups" };
   const [, vmid, host] = /(?:\/(\d+)|([^/]+)\/host)\.fw$/.exec(String(values.file)) ?? [];
   if (vmid !== undefined) return { view: "guest", vmid: Number(vmid), tab: "firewall" };
   if (host !== undefined) return { view: "node", node: host, tab: "firewall" };

@@ -4,7 +4,7 @@ import { useState } from "react";
 import { useBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
 import { useRights } from "../api/rights";
-import { useVerdicts, type Finding, type Level, type Verdict } from "../api/verdicts";
+import { useVerdicts, type Level, type Verdict } from "../api/verdicts";
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
@@ -26,7 +26,7 @@ import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
-import { Findings, findingsOf, rankOf, useFindingText, type Part } from "./Findings";
+import { Findings, findingsOf, rankOf, remedyOf, useFindingText, type Part } from "./Findings";
 import { awaitsNode } from "./offer";
 import { allLocations, orphans } from "./orphans";
 import "./protection.css";
@@ -40,7 +40,7 @@ export function CoverageTab({ cluster }: { cluster: Cluster }) {
   return (
     <div className="kv-stack">
       <Guests rows={rowsOf(data, cluster)} nowMs={dataUpdatedAt} cluster={cluster} />
-      {jobs.length > 0 && <BackupJobs jobs={jobs} cluster={cluster} />}
+      {jobs.length > 0 && <BackupJobs jobs={jobs} verdicts={data} cluster={cluster} />}
       {seesAll && <DeletedGuests cluster={cluster} />}
     </div>
   );
@@ -52,9 +52,6 @@ interface Row {
 }
 
 const needsUser = ({ level }: { level: Level }): boolean => level === "gap" || level === "broken";
-
-const remedyOf = ({ code }: Finding): string | undefined =>
-  code === "backup-beside-disk" ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
 
 /** Returns a row for each guest that counts. The worst level comes first, and then the most gaps. */
 function rowsOf(verdicts: readonly Verdict[], cluster: Cluster): Row[] {
@@ -140,10 +137,17 @@ function Guests({ rows, nowMs, cluster }: { rows: readonly Row[]; nowMs: number;
   );
 }
 
-function BackupJobs({ jobs, cluster }: { jobs: readonly BackupJob[]; cluster: Cluster }) {
+interface JobsProps {
+  jobs: readonly BackupJob[];
+  verdicts: readonly Verdict[];
+  cluster: Cluster;
+}
+
+function BackupJobs({ jobs, verdicts, cluster }: JobsProps) {
   const { t, language } = useLanguage();
   const v = useVerdictText();
   const { backupJobs: texts } = t;
+  const note = verdicts.flatMap(({ backup }) => backup).find(({ code }) => code === "backup-in-cluster");
   return (
     <Panel
       title={texts.title}
@@ -169,6 +173,11 @@ function BackupJobs({ jobs, cluster }: { jobs: readonly BackupJob[]; cluster: Cl
           </tr>
         ))}
       </Table>
+      {note && (
+        <div className="kv-spaced">
+          <Findings findings={[note]} nowMs={0} linkOf={remedyOf} />
+        </div>
+      )}
     </Panel>
   );
 }

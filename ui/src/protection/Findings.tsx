@@ -11,6 +11,7 @@ import { forPage } from "../i18n/serverText";
 import { useLanguage } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
 import { useVerdictText } from "../i18n/verdict";
+import { hrefOf, OFFSITE_HREF } from "../shell/route";
 import "./findings.css";
 
 const LEVELS: readonly Level[] = ["fine", "note", "unknown", "gap", "broken"];
@@ -33,10 +34,18 @@ const ABSENT = new Set<Finding["code"]>([
 export type Part = "backup" | "replica" | "ha";
 
 /** Returns the findings of one part. The restore test belongs to the backup. */
-export const findingsOf = (verdict: Verdict, part: Part): readonly Finding[] =>
-  part === "backup" && verdict.test && verdict.backup[0]?.code !== "backup-test-failed"
-    ? [...verdict.backup, verdict.test]
-    : verdict[part];
+export function findingsOf(verdict: Verdict, part: Part): readonly Finding[] {
+  const { test, backup } = verdict;
+  if (part !== "backup" || !test) return verdict[part];
+  const isTold = test.code === "test-failed" && backup.some(({ code }) => code === "backup-test-failed");
+  return isTold ? backup : [...backup, test];
+}
+
+/** Returns the link to where the user mends a finding about the places of backups. */
+export function remedyOf({ code }: Finding): string | undefined {
+  if (code === "backup-in-cluster") return OFFSITE_HREF;
+  return code === "backup-beside-disk" ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
+}
 
 /** Returns a number that sorts by the worst level. A note counts as fine. */
 export const rankOf = (findings: readonly { level: Level }[]): number =>
@@ -58,11 +67,12 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
     cause = "",
     percent = 0,
     reason = "",
+    job,
   }) => {
     const causes: Readonly<Partial<Record<string, string>>> = code.startsWith("ha-")
       ? t.ha.outlook.causes
       : v.causes;
-    return v.findings[code]({
+    const text = v.findings[code]({
       age: time === undefined ? "" : duration(nowMs / 1000 - time),
       since: time !== undefined && code === "replica-alone" ? moment(time, language, new Date(nowMs)) : "",
       cause: causes[cause] ?? cause,
@@ -72,6 +82,7 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
       percent,
       reason: forPage(reason),
     });
+    return job === undefined ? text : v.ofJob(text, job);
   };
 }
 

@@ -168,6 +168,9 @@ export function hrefOf(route: Route): string {
   return tab === "" ? "#/" : `#/datacenter${tab}`;
 }
 
+/** The tab of the backup jobs, with the dialog that adds a place off site. */
+export const OFFSITE_HREF = "#/datacenter/backups/offsite";
+
 export function goTo(route: Route): void {
   location.hash = hrefOf(route);
 }

@@ -64,6 +64,7 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
   if (newKey) return <NewKeyDialog storage={storage} text={newKey} onClose={onClose} />;
 
   const password = values.password ?? "";
+  const asksPassword = kind.encrypted === 1 && settings.some(({ key }) => key === "password");
   const draw = (setting: Setting) => {
     const found = local.found(setting);
     const set = (value: string) =>
@@ -91,7 +92,7 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
             onChoose={set}
           />
         )}
-        {kind.encrypted === 1 && setting.key === "password" && (
+        {asksPassword && setting.key === "password" && (
           <Field
             id="again"
             label={t.restic.again}
@@ -112,7 +113,7 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
       title={t.storageEntries.addOf(say(kind.title))}
       attempt={state}
       submit={insists ? t.storageEntries.addAnyway : t.storageEntries.add}
-      ready={isComplete && !local.isPending && users.length > 0 && (!kind.encrypted || repeated === password)}
+      ready={isComplete && !local.isPending && users.length > 0 && (!asksPassword || repeated === password)}
       onSubmit={() => void submit()}
       onClose={onClose}
     >

@@ -6,6 +6,7 @@ import type { BackupVolume } from "../api/backup";
 import type { VolumeRow } from "../api/guest";
 import { isGrantedWithin, useGranted, useRights } from "../api/rights";
 import { deleteVolume, useContent } from "../api/storage";
+import { useStorageEntries } from "../api/storages";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
 import { lastTestText } from "../backup/lastTest";
 import { RestoreDialog } from "../backup/RestoreDialog";
@@ -32,11 +33,12 @@ import { isAppliance } from "./appliance";
 import { DownloadDialog } from "./DownloadDialog";
 import { ImportDialog } from "./ImportDialog";
 import { uploadableTypes, fileName, sortVolumes } from "./model";
+import { RepairDialog } from "./RepairDialog";
 import { UploadDialog } from "./UploadDialog";
 
 type DialogState =
   | { action: "upload"; file?: File }
-  | { action: "download" | "catalogue" | "pull" }
+  | { action: "download" | "catalogue" | "pull" | "repair" }
   | { action: "delete" | "restore" | "files" | "import" | "create"; volume: VolumeRow };
 
 interface Props {
@@ -81,8 +83,16 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
   const granted = useGranted().data;
   const canRestore = ["VM.Allocate", "VM.Backup"].some((right) => isGrantedWithin(granted, "/vms", right));
   const canImport = hasRight("/vms/*", "VM.Allocate");
-  const { guests } = cluster;
   const [dialog, setDialog] = useState<DialogState>();
+  const entry = useStorageEntries().data?.find((each) => each.storage === name);
+  const repair = entry?.type === "restic" && !entry["append-only"] && (
+    <Act
+      name={t.restic.repair}
+      refused={hasRight(path, "Datastore.Allocate") ? undefined : t.rights.lacks("Datastore.Allocate")}
+      onClick={() => setDialog({ action: "repair" })}
+    />
+  );
+  const { guests } = cluster;
   const close = () => setDialog(undefined);
   const Create = dialog?.action === "create" && dialog.volume.content === "vztmpl" ? ContainerDialog : Wizard;
   const dialogProps = { node, storage: name, contentTypes, onClose: close };
@@ -97,7 +107,8 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
       <Panel
         title={t.files.title}
         aside={
-          contentTypes.length > 0 && (
+          repair ||
+          (contentTypes.length > 0 && (
             <span className="kv-actions">
               {contentTypes.includes("vztmpl") && (
                 <>
@@ -124,7 +135,7 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
                 onClick={() => setDialog({ action: "upload" })}
               />
             </span>
-          )
+          ))
         }
       >
         <Uploads node={node} storage={name} />
@@ -150,6 +161,7 @@ function Files({ storage, cluster, content }: Props & { content: ReturnType<type
       {dialog?.action === "upload" && (
         <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />
       )}
+      {dialog?.action === "repair" && <RepairDialog node={node} storage={name} onClose={close} />}
       {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
       {dialog?.action === "catalogue" && <CatalogueDialog {...dialogProps} />}
       {dialog?.action === "pull" && <PullDialog {...dialogProps} />}
@@ -367,9 +379,10 @@ function BackupDetails({ row, now }: { row: BackupVolume; now: number }) {
     row.earlier ? t.backup.earlier : "",
     row.notes,
     row.protected ? t.backup.kept : "",
-    `${t.backup.tested}: ${lastTestText(t, row, now)}`,
+    lastTestText(t, row, now),
   ];
-  return <div className="kv-quiet kv-notes">{details.filter(Boolean).join(" · ")}</div>;
+  const look = row.verification?.state === "failed" ? "kv-bad" : "kv-quiet";
+  return <div className={`${look} kv-notes`}>{details.filter(Boolean).join(" · ")}</div>;
 }
 
 interface DeleteProps {

@@ -102,7 +102,7 @@ export function EditDialog({ entry, kind, nodes, onClose }: Props) {
       <NodesField nodes={nodes} chosen={chosen} onChange={setChosen} />
       {settings.filter((setting) => !setting.advanced).map(draw)}
       {types.length > 0 && <ContentField types={types} value={content} onChange={setContent} />}
-      {content.includes("backup") && (
+      {content.includes("backup") && values["append-only"] !== "1" && (
         <FormGroup role="group" label={t.backupJobs.retention} fieldId="retention">
           <RetentionFields rules={rules} onChange={setRules} />
           <Help id="retention" hint={t.storageEntries.retentionText} error={errors["prune-backups"]} />

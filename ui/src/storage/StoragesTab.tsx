@@ -128,7 +128,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
       {entryToRemove !== undefined && (
         <RemoveDialog
           storage={entryToRemove.storage}
-          isEncrypted={kindOf(entryToRemove)?.encrypted === 1}
+          losesPassword={kindOf(entryToRemove)?.encrypted === 1 && !entryToRemove["own-password"]}
           onClose={() => setEntryToRemove(undefined)}
         />
       )}
@@ -172,11 +172,11 @@ function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
 
 interface RemoveProps {
   storage: string;
-  isEncrypted: boolean;
+  losesPassword: boolean;
   onClose: () => void;
 }
 
-function RemoveDialog({ storage, isEncrypted, onClose }: RemoveProps) {
+function RemoveDialog({ storage, losesPassword, onClose }: RemoveProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
@@ -194,7 +194,7 @@ function RemoveDialog({ storage, isEncrypted, onClose }: RemoveProps) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <p>{isEncrypted ? t.restic.removeText : t.storageEntries.removeText}</p>
+      <p>{losesPassword ? t.restic.removeText : t.storageEntries.removeText}</p>
     </Dialog>
   );
 }

@@ -19,13 +19,20 @@ export function initialValues(kind: StorageKind, entry?: StorageEntry): Values {
   );
 }
 
+/** The settings that have no effect while a flag is on, with that flag. */
+const RULED_OUT_BY: Readonly<Partial<Record<string, string>>> = {
+  password: "own-password",
+  "prune-backups": "append-only",
+};
+
 /** Returns the settings that make sense with the other values, such as a password only with a user name. */
 export function applicable(kind: StorageKind, values: Values): Setting[] {
   const isOffered = ({ only_if: condition }: Setting) =>
     !condition || condition.prefixes.some((prefix) => values[condition.key]?.startsWith(prefix));
   const offered = kind.settings.filter(isOffered);
   const isSet = (key: string) => values[key] !== "" && offered.some((setting) => setting.key === key);
-  return offered.filter(({ needs }) => needs.every(isSet));
+  const isOn = (flag = "") => isSet(flag) && values[flag] === "1";
+  return offered.filter(({ key, needs }) => needs.every(isSet) && !isOn(RULED_OUT_BY[key]));
 }
 
 /** Returns the values of `settings` that differ from `before`, or else from their defaults. */

@@ -156,7 +156,7 @@ function Details({ entry, more, now }: { entry: Entry; more: Parts; now: number 
       .filter(({ verification }) => verification?.state === state)
       .map((place) => {
         const where = places.length > 1 && state === "failed" ? ` (${placesText([place], t, language)})` : "";
-        return `${t.backup.tested}: ${lastTestText(t, place, now)}${where}`;
+        return lastTestText(t, place, now) + where;
       });
   const disks = copy ? missingDisks(copy) : [];
   const quiet = line([

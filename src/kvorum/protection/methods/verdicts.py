@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Literal, NotRequired, TypedDict
 
 from msgspec.structs import replace
@@ -108,9 +108,13 @@ async def job_results(ctx: Context, p: NoParameters) -> list[JobResult]:
     """Say how each backup job is doing, by its own runs and by what lies in each of its places.
     This covers the guests that you may audit. A job without such a guest is left out.
     """
+    return results_of(await ctx.service(Verdicts).of_all_backups(), ctx.rights())
+
+
+def results_of(verdicts: Mapping[int, Verdict], is_allowed: Rights) -> list[JobResult]:
+    """Returns the result of each job as a user may see it."""
     results: dict[str, JobResult] = {}
-    is_allowed = ctx.rights()
-    for vmid, verdict in sorted((await ctx.service(Verdicts).of_all_backups()).items()):
+    for vmid, verdict in sorted(verdicts.items()):
         for id, findings in verdict.jobs.items() if is_allowed(f"/vms/{vmid}", "VM.Audit") else ():
             result = results.setdefault(id, JobResult(id=id, faults=[]))
             state, record = findings[0], verdict.facts.record.jobs.get(id)

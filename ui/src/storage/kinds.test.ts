@@ -1,0 +1,23 @@
+import { expect, it } from "vitest";
+import type { StorageKind } from "../api/storages";
+import { applicable, type Values } from "./kinds";
+
+const inFolder = { only_if: { key: "repository", prefixes: ["/"] } };
+const restic = {
+  settings: ["repository", "own-password", "append-only", "prune-backups", "password"].map((key) => ({
+    key,
+    needs: [],
+    ...(key === "own-password" ? inFolder : {}),
+  })),
+} as unknown as StorageKind;
+const keysFor = (values: Values) => applicable(restic, values).map(({ key }) => key);
+
+it("a repository with a password of its own takes no other one", () => {
+  expect(keysFor({ repository: "/srv", "own-password": "1" })).not.toContain("password");
+  expect(keysFor({ repository: "/srv", "own-password": "0" })).toContain("password");
+  expect(keysFor({ repository: "s3:host/a", "own-password": "1" })).toContain("password");
+});
+
+it("an append-only repository takes no retention", () => {
+  expect(keysFor({ repository: "rest:https://host", "append-only": "1" })).not.toContain("prune-backups");
+});
