@@ -167,7 +167,11 @@ soak test-area:
 	  ((status < 2)) || exit $$status; ((status == 0)) || failed+=" $$area"; \
 	done; [[ -z $$failed ]] || { echo "These areas have failed:$$failed"; exit 1; }
 
-soak-tools: system-tools build/soak-packages
+soak-tools: system-tools build/soak-packages build/servers
+
+# Debian has no small S3 server. Without micromamba, the tests that need one say that they are skipped.
+build/servers:
+	! type micromamba &>/dev/null || micromamba create --quiet --yes --prefix $(CURDIR)/$@ --channel conda-forge rclone
 
 # The store alone: its simulation (SEEDS=, FIRST=), then real nodes (KVORUM_FAULTS_SEED= replays a walk).
 SEEDS ?= 100000

@@ -16,6 +16,7 @@ from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.lifecycle import power as lifecycle
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
+from kvorum.storage.kinds.directory import attributes
 from kvorum.storage.model import StorageStatus
 from kvorum.timeline import reader
 
@@ -226,6 +227,9 @@ async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(thre
     await power(nodes, "stop")
     (file,) = nodes.root.glob("n1/**/dump/*.vma")
     file.write_bytes(file.read_bytes()[:-40])
+    assert "restored from n2/local" in await act(nodes, "go-back", "backup"), "its size shows the damage"
+    await power(nodes, "stop")
+    attributes.size_path(file).unlink()  # as with a backup of an earlier release
     with pytest.raises(TaskFailed, match="is incomplete"):
         await act(nodes, "go-back", "backup")
     assert "restored from n2/local" in await act(nodes, "go-back", "backup")

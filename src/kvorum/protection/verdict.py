@@ -271,21 +271,20 @@ def _about(code: Code, level: Level, facts: Facts, backups: _Backups, cause: str
     names = [place.storage for place in places]
     if any(place.node not in ("", facts.node) for place in places):
         names = [place.node or place.storage for place in places]
+    cause = "damaged" if code is Code.BACKUP_TEST_FAILED and newest.damaged else cause
     named = None if names == [first.storage] else tuple(sorted(set(names)))
     return Statement(code, level, newest.time, first.storage, first.node or None, cause, places=named)
 
 
 def _of_job(job: Job, facts: Facts, stock: Stock, backups: _Backups, now: float) -> list[Statement]:
     """Judges one job by its own runs, and by what lies in each of its places."""
-    record = facts.record.jobs.get(job.id) or BackupState()
+    record = _record_of(job, facts.record)
     own = replace(facts, jobs=[job], record=record)
     storages = {job.storage or record.storage}
     if stock.place(record.storage, record.node) in stock.silent:  # as after a failover
         storages |= {job.second_storage, job.offsite_storage}
     is_known = bool(job.storage or job.has_folder or record.storage)  # else the node's defaults choose it
     found = [each for each in backups if each[0].storage in storages or not is_known]
-    if job.has_folder and not record.ended and not record.last_failure:
-        own, found = replace(facts, jobs=[job]), list(backups)
     state = _backup_state(own, found, _doubt(own, stock, found[0][1].time if found else 0), now)
     if state.code is Code.BACKUP_OK and all(
         entry.has_failed for _, entry in found if entry.time == state.time
@@ -294,6 +293,16 @@ def _of_job(job: Job, facts: Facts, stock: Stock, backups: _Backups, now: float)
     state = structs.replace(state, storage=state.storage or job.storage or None)
     faults = _missing_copies(job, facts, stock, backups, now) if state.code is Code.BACKUP_OK else ()
     return [structs.replace(each, job=job.id or None) for each in (state, *faults)]
+
+
+def _record_of(job: Job, overall: BackupState) -> BackupState:
+    """Returns the record of a job's runs. Until it has any, the guest's last backup to its storage counts."""
+    own = overall.jobs.get(job.id) or BackupState()
+    if own.last_success or (overall.storage and job.storage not in ("", overall.storage)):
+        return own
+    if job.has_folder and overall.storage:
+        return own
+    return structs.replace(overall, covered_since=own.covered_since, last_failure=own.last_failure, jobs={})
 
 
 def _worst_first(overall: Statement, of_jobs: Sequence[Statement]) -> list[Statement]:
@@ -314,9 +323,8 @@ def _missing_copies(
     job: Job, facts: Facts, stock: Stock, backups: _Backups, now: float
 ) -> Iterator[Statement]:
     """Yields a finding for each further place of a job that lacks a sound and recent copy."""
-    recent = {
-        place for place, each in backups if not each.has_failed and now <= overdue_at(job.event, each.time)
-    }
+    sound = [(place, entry) for place, entry in backups if not (entry.has_failed or entry.unreadable)]
+    recent = {place for place, entry in sound if now <= overdue_at(job.event, entry.time)}
     first = stock.place(job.storage or facts.record.storage, facts.record.node or facts.node)
     for place in _further_places(job, first.storage, first.node or facts.node, stock):
         needed = 2 if place.storage == first.storage else 1
@@ -327,9 +335,7 @@ def _missing_copies(
         silence = stock.silent.get(place, None if place in stock.listed_at else Silence.UNUSABLE)
         found = Statement(Code.BACKUP_SECOND_OFFLINE, Level.GAP, None, place.storage, place.node or None)
         if silence is None:
-            time = next(
-                (entry.time for each, entry in backups if each == place and not entry.has_failed), None
-            )
+            time = next((entry.time for each, entry in sound if each == place), None)
             yield structs.replace(found, code=Code.BACKUP_COPY_MISSING, time=time)
         elif silence in (Silence.UNLISTED, Silence.TOO_OLD):
             yield structs.replace(found, code=Code.BACKUP_UNKNOWN, level=Level.UNKNOWN, cause=silence)
@@ -343,10 +349,8 @@ def _further_places(job: Job, first: str, writer: str, stock: Stock) -> Iterator
         from kvorum.backup.twins.places import other_node  # loaded only where it is used
 
         storage = job.second_storage or first
-        listed, silent = (
-            {p.node for p in each if p.storage == storage} for each in (stock.listed_at, stock.silent)
-        )
-        yield stock.place(storage, other_node(writer, job.second_node, listed | silent, listed))
+        holders = {each.node for each in (*stock.listed_at, *stock.silent) if each.storage == storage}
+        yield stock.place(storage, other_node(writer, job.second_node, holders, holders))
     elif job.second_storage:
         yield stock.place(job.second_storage, writer)
     if job.offsite_storage:
@@ -461,7 +465,9 @@ def _test(entries: Sequence[Entry]) -> Statement | None:
     if failed := [entry.tested for entry in copies if not entry.passed]:
         # A second copy has the same bytes, so it counts only after it has passed a later test.
         has_good_copy = any(entry.passed and entry.tested > max(failed) for entry in copies)
-        return Statement(Code.TEST_FAILED, Level.GAP if has_good_copy else Level.BROKEN, max(failed))
+        level = Level.GAP if has_good_copy else Level.BROKEN
+        cause = "damaged" if any(entry.damaged for entry in copies) else None
+        return Statement(Code.TEST_FAILED, level, max(failed), cause=cause)
     if not last.tested:
         return Statement(Code.TEST_NONE, Level.NOTE)
     if last.passed:

@@ -14,15 +14,18 @@ from kvorum.backup.methods import jobs
 from kvorum.backup.methods.jobs import CreateParameters, JobId, UpdateParameters
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
+from kvorum.core.paths import Paths
 from kvorum.guests.registry import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.server.cluster_files import add_file_checks
+from kvorum.storage import Storages
 
 
 def context(user: str = "root@pam") -> Context:
     services = Services()
     services.add(DefaultsFile, DefaultsFile())
     store = MemoryStore("n1")
+    services.add(Storages, Storages(store, Paths.under(Path("/nonexistent")), ()))
     add_file_checks(services, store)
     return Context(store, services, Identity(user), Everything())
 

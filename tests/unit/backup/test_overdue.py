@@ -52,14 +52,18 @@ def test_a_new_guest_has_time_until_its_first_run_and_a_disabled_job_is_never_ov
 
 
 def test_the_record_follows_the_guests_and_jobs() -> None:
-    first = updated_states({}, {104}, OWNERS, 100.0)
+    with_job = updated_states({}, {104: ["a"]}, OWNERS, 100.0)
+    assert updated_states(with_job, {104: ["b"]}, OWNERS, 200.0)[104].jobs == {
+        "b": BackupState(covered_since=200.0)
+    }
+    first = updated_states({}, {104: ()}, OWNERS, 100.0)
     assert first == {104: BackupState(covered_since=100.0)}
     saved = decode(encode({**first, 105: BackupState(last_success=50.0), 106: BackupState(last_success=1.0)}))
-    assert updated_states(saved, {104}, OWNERS, 200.0) == {
+    assert updated_states(saved, {104: ()}, OWNERS, 200.0) == {
         104: BackupState(covered_since=100.0),
         105: BackupState(last_success=50.0),
     }
-    assert updated_states(saved, {105}, OWNERS, 200.0) == {
+    assert updated_states(saved, {105: ()}, OWNERS, 200.0) == {
         105: BackupState(covered_since=200.0, last_success=50.0)
     }, "covered anew"
     assert decode(b"{") == {}

@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
+from kvorum.backup.places.model import Place
 from kvorum.backup.twins import debts
-from kvorum.backup.twins.places import Place
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog
 
@@ -27,9 +27,9 @@ async def test_a_copy_that_stands_still_is_a_problem(tmp_path: Path, monkeypatch
         raise KvorumError("enough")
 
     twins = debts.Twins(
-        Mock(node="n1"), MagicMock(of=lambda _: AsyncMock()), Mock(), Mock(copy=copy), tmp_path
+        Mock(node="n1"), MagicMock(of=lambda _: AsyncMock()), Mock(), Mock(copier=Mock(copy=copy)), tmp_path
     )
-    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock()}))
+    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock(verification=None)}))
     owed = twins._open[VOLUME] = debts._Open(Mock(), Mock(volume=VOLUME), awaits="n2")
     with pytest.raises(KvorumError, match="enough"):
         await twins._copy(owed, Place("local", "n2"), Mock())
@@ -45,9 +45,9 @@ async def test_a_damaged_backup_that_is_frozen_is_not_copied_again(
     storages.volumes.frozen.return_value = frozen
     storages.volumes.save_verification = AsyncMock(side_effect=KvorumError("it can't be changed"))
     copier = Mock(copy=AsyncMock(side_effect=debts.DamagedSource("a wrong checksum")))
-    twins = debts.Twins(Mock(node="n1"), storages, Mock(), copier, tmp_path)
-    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock()}))
-    owed = twins._open[VOLUME] = debts._Open(Mock(), Mock(volume=VOLUME))
+    twins = debts.Twins(Mock(node="n1"), storages, Mock(), Mock(copier=copier), tmp_path)
+    monkeypatch.setattr(twins, "_backups", AsyncMock(return_value={VOLUME: Mock(verification=None)}))
+    owed = twins._open[VOLUME] = debts._Open(Mock(), Mock(volume=VOLUME, key=VOLUME))
     with contextlib.suppress(KvorumError):
         await twins._copy(owed, Place("local", "n2"), Mock())
     assert (VOLUME in twins._open) == (not frozen)

@@ -1,86 +1,26 @@
-"""Tests the choice of a backup's second place, the retention in both places, and the check of a copy."""
+"""Tests the choice of a backup's second place, and the check of a copy."""
 
 from __future__ import annotations
 
-import datetime
 import gzip
 import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.twins.debts import age_order
-from kvorum.backup.twins.places import Place, check, other_node
-from kvorum.backup.twins.retention import Held, expired
-from kvorum.backup.vzdump.options import Second
+from kvorum.backup.twins.places import check, other_node
 from kvorum.backup.worker import copying
 from kvorum.backup.worker.jobs import CopyFile
 from kvorum.core.errors import ParameterError
-from kvorum.storage import StorageConfig, Volume
-from kvorum.storage.model import Verification
+from kvorum.storage import StorageConfig
 
 NODES = ("n1", "n2", "n3")
-FAILED, PASSED = (Verification(state=state, time=1, text="") for state in ("failed", "ok"))
 STORAGES = StorageConfig.parse(
     "dir: local\n\tpath /a\n\tcontent backup\n\ndir: nas\n\tpath /b\n\tcontent backup\n\tshared 1\n\n"
     "dir: isos\n\tpath /c\n\tcontent iso\n\nrestic: usb\n\trepository /d\n"
 )
-
-
-def held(node: str, *days: int, **attributes: Any) -> list[Held]:
-    def volume(day: int) -> Volume:
-        at = datetime.datetime(2026, 1, 1, 12) + datetime.timedelta(day)
-        volid = f"local:backup/vzdump-qemu-100-{at:%Y_%m_%d-%H_%M_%S}.vma"
-        return Volume(volid=volid, content="backup", format="vma", size=1, ctime=day, **attributes)
-
-    return [Held(Place("local", node), volume(day)) for day in days]
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "removed"),
-    [
-        (held("n1", 1, 2), held("n2", 1, 2), "n1:1 n2:1"),
-        (held("n1", 1, 2), held("n2", 1), "n1:1"),
-        (held("n1", 1), held("n2", 1, 2), "n2:1"),
-        (held("n3", 2), held("n1", 1, 2) + held("n2", 1), "n1:1 n2:1"),
-        (held("n1", 1, 2), held("n2", 1, protected=True) + held("n2", 2), ""),
-        (held("n1", 1) + held("n1", 2, verification=FAILED), held("n2", 1, 2), ""),
-        (
-            held("n1", 1) + held("n1", 2, verification=FAILED),
-            held("n2", 1) + held("n2", 2, verification=PASSED),
-            "n2:1",
-        ),
-        (held("n1", 1) + held("n1", 2, 3, verification=FAILED), [], "n1:2"),
-        (held("n1", 1) + held("n1", 2, verification=FAILED), held("n2", 1, verification=FAILED), "n1:1"),
-    ],
-    ids=[
-        "both",
-        "not copied",
-        "deleted",
-        "moved",
-        "protected",
-        "damaged",
-        "twin passed",
-        "always damaged",
-        "doubted",
-    ],
-)
-def test_only_a_good_backup_on_the_same_side_displaces_another(
-    first: list[Held], second: list[Held], removed: str
-) -> None:
-    found = expired([first, second], {"keep-last": 1})
-    assert " ".join(f"{each.place.node}:{each.volume.ctime}" for each in found) == removed
-
-
-def test_a_failed_backup_stays_as_long_as_its_twin_which_would_pass_for_a_good_one() -> None:
-    sides = [held("n1", 1) + held("n1", 2, 3, verification=FAILED), held("n2", 1, 2, 3)]
-    for side, node in enumerate(("n1", "n2")):
-        sides[side] += held(node, 4)
-        gone = expired(sides, {"keep-last": 2})
-        sides = [[each for each in backups if each not in gone] for backups in sides]
-    assert [[each.volume.ctime for each in side] for side in sides] == [[1, 3, 4]] * 2
 
 
 def test_owed_copies_are_ordered_by_time_and_not_by_guest() -> None:
@@ -88,18 +28,6 @@ def test_owed_copies_are_ordered_by_time_and_not_by_guest() -> None:
         f"local:backup/vzdump-qemu-{id}-2026_01_0{day}-02_00_00.vma" for day in (1, 2) for id in (100, 101)
     ]
     assert sorted({*names}, key=age_order) == names
-
-
-def test_a_year_of_runs_with_a_moving_guest_leaves_the_same_backups_on_both_nodes() -> None:
-    kept: list[Held] = []
-    for day in range(365):
-        order = ("n1", "n2") if day // 30 % 2 else ("n2", "n1")
-        for node in order:
-            kept += held(node, day)
-            sides = [[each for each in kept if each.place.node == side] for side in order]
-            for each in expired(sides, {"keep-daily": 7, "keep-weekly": 4}):
-                kept.remove(each)
-    assert (len(kept), len({each.moment for each in kept})) == (22, 11)
 
 
 @pytest.mark.parametrize(
@@ -112,19 +40,22 @@ def test_the_second_node_is_never_the_guests(own: str, wanted: str, ready: list[
 
 
 @pytest.mark.parametrize(
-    ("first", "second", "words"),
+    ("first", "options", "words"),
     [
-        ("local", Second("local"), "the first place already"),
-        ("local", Second("isos"), "does not allow backups"),
-        ("local", Second("usb"), "compress with zstd"),
-        ("local", Second("local", "n9"), "no node 'n9'"),
-        ("nas", Second("nas", "auto"), "the same on all nodes"),
-        ("usb", Second("usb", "auto"), "only files"),
+        ("local", {"second-storage": "local"}, "the first place already"),
+        ("local", {"second-storage": "isos"}, "does not allow backups"),
+        ("local", {"second-storage": "usb"}, "compress with zstd"),
+        ("local", {"second-node": "n9"}, "no node 'n9'"),
+        ("nas", {"second-node": "auto"}, "the same on all nodes"),
+        ("local", {"second-storage": "usb", "second-node": "auto"}, "let the job write to restic"),
+        ("usb", {"second-node": "auto", "second-prune-backups": "keep-last=1"}, "needs a 'second-storage'"),
+        ("usb", {"second-storage": "nas", "offsite-storage": "nas"}, "the second place already"),
+        ("usb", {"offsite-storage": "usb"}, "the first place already"),
     ],
 )
-def test_a_second_place_that_could_never_work_is_refused(first: str, second: Second, words: str) -> None:
+def test_a_place_that_could_never_work_is_refused(first: str, options: dict[str, str], words: str) -> None:
     with pytest.raises(ParameterError) as refusal:
-        check(STORAGES, NODES, first, second, "gzip")
+        check(STORAGES, NODES, {"storage": first, "compress": "gzip", **options})
     assert words in "".join(refusal.value.errors.values())
 
 

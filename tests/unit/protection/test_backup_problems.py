@@ -37,7 +37,7 @@ async def test_a_guest_with_a_job_is_a_problem_until_it_has_a_recent_backup() ->
     states = {103: good, 104: failed, 105: good, 106: failed, 107: failed}  # 106 has no job; n2 reports 107
     expected = [("backup-missing", "103"), ("backup-failed", "104"), ("backup-overdue", "105")]
     assert await listed(states, {105: now - 9 * 86400}) == expected
-    assert overdue.updated_states(states, [104], [104], 1.0)[104].last_failure == now
+    assert overdue.updated_states(states, {104: ()}, [104], 1.0)[104].last_failure == now
     assert await listed(states | {104: good}, dict.fromkeys((103, 104, 105), now)) == []
 
     damaged = tuple(Entry(vmid, owner, now, now, False, now) for vmid in (103, 106))

@@ -45,6 +45,10 @@ WEB = Facts(
     Ha(True, Fate(100, "n2")),
 )  # fmt: skip
 BACKUP = Entry(100, owner_of("1-a"), LAST)
+ON_LOCAL = {
+    "jobs": [NIGHTLY._replace(storage="local")],
+    "record": BackupState(1, LAST, 0, LAST, "local", "n1"),
+}
 
 
 def stock(
@@ -245,7 +249,7 @@ BARE: dict[str, Any] = {"jobs": [], "record": BackupState(), "replicas": [], "ha
 
 
 def test_a_backup_on_two_nodes_is_fine_and_names_them_only_to_those_who_see_the_storage() -> None:
-    found = verdict(TWINS)
+    found = verdict(TWINS, **ON_LOCAL)
     assert (found.level, found.backup[0].places) == (Level.FINE, ("n1", "n2"))
     assert row_of(found, lambda *_: False)["backup"][0].places is None
 
@@ -260,7 +264,7 @@ def test_a_backup_on_two_nodes_is_fine_and_names_them_only_to_those_who_see_the_
     ],
 )
 def test_a_backup_that_has_failed_its_test_is_never_green(twin: Entry, first: str, level: Level) -> None:
-    found = verdict(stock({"n1/local": [FAILED], "n2/local": [twin]}))
+    found = verdict(stock({"n1/local": [FAILED], "n2/local": [twin]}), **ON_LOCAL)
     assert (f"{found.backup[0].code} {found.backup[0].node}", found.level) == (first, level)
 
 
@@ -289,14 +293,16 @@ def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None
         rows = msgspec.json.encode([row_of(each, lambda *_: True) for each in found])
         return brief(json.loads(rows, object_pairs_hook=plain)).splitlines()
 
-    first, _, last = lines(verdict(TWINS), verdict(vmid=9000, layout=Layout(is_template=True), **BARE))
+    first, _, last = lines(
+        verdict(TWINS, **ON_LOCAL), verdict(vmid=9000, layout=Layout(is_template=True), **BARE)
+    )
     assert first == "VM 100: backup from 2026-03-14 02:00 on n1 and n2, replica on n2, HA"
-    assert "02:00 on n3," in lines(verdict(stock({"n3/local": [BACKUP]})))[0]
+    assert "02:00 on n3," in lines(verdict(stock({"n3/local": [BACKUP]}), **ON_LOCAL))[0]
     assert last == "1 of 1 protected. All is well."
     for at, words in ((LAST, ": tested backup from"), (LAST - DAY, ": backup from")):
         first_copy = older(0, name=7, tested=NOW, passed=True, tested_backup=at)
         twins = {"n1/local": [first_copy], "n2/local": [Entry(100, BACKUP.owner, LAST + 70, name=7)]}
-        assert words in lines(verdict(stock(twins)))[0]
+        assert words in lines(verdict(stock(twins), **ON_LOCAL))[0]
     assert lines(
         verdict(stock({"n2/nas": [FAILED]})), verdict(vmid=101, **BARE), verdict(vmid=102, **BARE)
     ) == [
@@ -315,6 +321,60 @@ def test_a_backup_lacks_a_disk_that_was_replaced_after_it() -> None:
     assert [(each.code, each.names) for each in found.backup[1:]] == [("backup-lacks", ("scsi0",))]
 
 
+def with_runs(**jobs: BackupState) -> BackupState:
+    return msgspec.structs.replace(RECORD, jobs=jobs)
+
+
+TWO_JOBS = [NIGHTLY._replace(id="a"), NIGHTLY._replace(id="b", storage="usb")]
+ON_USB = BackupState(1, LAST, 0, LAST + 60, "usb", "n1")
+
+
+@pytest.mark.parametrize(
+    ("on_usb", "record", "code"),
+    [
+        ([BACKUP], ON_USB, "backup-ok"),
+        ([], BackupState(1, 0, LAST), "backup-failed"),
+        ([older(1)], BackupState(1, LAST - DAY, LAST, LAST - DAY, "usb", "n1"), "backup-failed"),
+        ([], BackupState(NOW - 60), "backup-pending"),
+        ([], BackupState(NOW - 3 * DAY), "backup-overdue"),
+        ([], ON_USB, "backup-missing"),
+        ([older(3)], ON_USB, "backup-overdue"),
+        ([older(0, tested=NOW, tested_backup=LAST)], ON_USB, "backup-test-failed"),
+    ],
+)
+def test_one_jobs_success_hides_no_fault_of_another(
+    on_usb: list[Entry], record: BackupState, code: str
+) -> None:
+    found = verdict(
+        stock({"n2/nas": [BACKUP], "n1/usb": on_usb}), jobs=TWO_JOBS, record=with_runs(a=RECORD, b=record)
+    )
+    assert [each[0].code for each in found.jobs.values()] == ["backup-ok", code]
+    assert found.backup[0].code == code and (found.level is Level.FINE) == (code == "backup-ok")
+    assert code == "backup-ok" or (found.backup[0].job, found.backup[0].storage) == ("b", "usb")
+
+
+@pytest.mark.parametrize("place", ["second_storage", "offsite_storage"])
+@pytest.mark.parametrize(
+    ("copies", "dead", "fault"),
+    [
+        ([BACKUP], "", None),
+        ([older(1)], "", None),
+        ([older(2)], "", "backup-copy-missing"),
+        ([], "", "backup-copy-missing"),
+        ([older(1, tested=NOW, tested_backup=LAST - DAY)], "", "backup-copy-missing"),
+        ([BACKUP], "usb", "backup-second-offline"),
+    ],
+)
+def test_each_further_place_needs_a_sound_and_recent_copy(
+    place: str, copies: Any, dead: str, fault: Any
+) -> None:
+    found = verdict(
+        stock({"n2/nas": [BACKUP], "n1/usb": copies}, dead=dead), jobs=[NIGHTLY._replace(**{place: "usb"})]
+    )
+    assert [each.code for each in found.backup[1:]] == [fault] * bool(fault)
+    assert (found.level is Level.FINE) == (not fault)
+
+
 def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
     found = verdict(stock({"n1/local": [BACKUP], "n2/local": [older(0, unreadable=True)]}))
     assert found.backup[1].code is Code.BACKUP_BESIDE_DISK
@@ -326,7 +386,8 @@ def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
         ({"second_node": "auto"}, "n1", {"offline": "n2"}, "its other place is offline: local on n2"),
         ({"second_node": "n1"}, "n3", {"offline": "n3"}, "its other place is offline: local on n3"),
         ({"second_storage": "nas"}, "n1", {"dead": "nas"}, "its other place is offline: nas"),
-        ({"second_node": "n2"}, "n1", {"offline": "n3"}, "on the same storage as the disks"),
+        ({"second_node": "n2"}, "n1", {"offline": "n3"}, "no recent copy on local of n2"),
+        ({"offsite_storage": "gone"}, "n1", {}, "its other place is offline: gone on n1"),
         ({}, "n1", {"offline": "n2"}, "on the same storage as the disks"),
     ],
 )

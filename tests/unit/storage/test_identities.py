@@ -6,10 +6,11 @@ import datetime
 
 import pytest
 from memory_store import MemoryStore
+from retention_marks import kept
 
 from kvorum.cluster.join.guest_import import GuestImport, brought_identities, read_import
 from kvorum.core.ids import VolumeId
-from kvorum.storage import identities, prune
+from kvorum.storage import identities
 from kvorum.storage.kinds.restic.catalog import Record, SnapshotRow, catalog_of, data_tags
 from kvorum.storage.model import Volume
 
@@ -70,8 +71,7 @@ def test_the_backups_of_one_vm_never_displace_those_of_another() -> None:
         )
         for day, token in enumerate((None, "0", OTHER, MINE, MINE), 1)
     ]  # fmt: skip
-    marks = [backup.mark for backup in prune.mark_backups(volumes, {"keep-last": 1})]
-    assert marks == ["keep", "remove", "keep", "keep", "remove"]
+    assert kept(volumes, {"keep-last": 1}) == [volumes[index].volid for index in (4, 2, 1)]
 
 
 def test_a_restic_backup_keeps_its_identity_when_an_old_node_changes_its_notes() -> None:

@@ -8,10 +8,11 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from retention_marks import kept
 
 from kvorum.storage import Volume
 from kvorum.storage.model import Verification
-from kvorum.storage.prune import mark_backups, parse
+from kvorum.storage.prune import parse
 
 MOMENTS = st.lists(st.datetimes(datetime.datetime(2024, 1, 1), datetime.datetime(2027, 1, 1)), max_size=40)
 RULE = st.dictionaries(
@@ -31,7 +32,7 @@ def on(*days: str) -> list[Volume]:
 
 def kept_timestamps(volumes: list[Volume], rules: str) -> list[str]:
     """Returns the timestamps of the backups that are kept, as written in their names."""
-    return [entry.volid[29:48] for entry in mark_backups(volumes, parse(rules)) if entry.mark == "keep"]
+    return [volid[29:48] for volid in kept(volumes, parse(rules))]
 
 
 NIGHTLY = on(*(f"2026-{month:02}-{day:02} 01:00" for month in range(1, 7) for day in range(1, 29)))
@@ -78,17 +79,7 @@ def test_guests_are_pruned_separately_and_protected_or_renamed_backups_do_not_co
         backup(newest, type="lxc"),
         own_name,
     ]
-    marks = {
-        entry.volid.partition("/")[2]: entry.mark for entry in mark_backups(volumes, parse("keep-last=1"))
-    }
-    assert marks == {
-        "vzdump-qemu-100-2026_05_01-00_00_00.vma.zst": "remove",
-        "vzdump-qemu-100-2026_05_02-00_00_00.vma.zst": "keep",
-        "vzdump-qemu-100-2026_05_03-00_00_00.vma.zst": "protected",
-        "vzdump-qemu-101-2026_05_03-00_00_00.vma.zst": "keep",
-        "vzdump-lxc-100-2026_05_03-00_00_00.vma.zst": "keep",
-        "before-upgrade.vma.zst": "renamed",
-    }
+    assert {each.volid for each in volumes} - {*kept(volumes, parse("keep-last=1"))} == {volumes[0].volid}
 
 
 @pytest.mark.parametrize(
@@ -112,22 +103,17 @@ def test_the_newest_stays_and_no_rule_keeps_more_than_its_count(
     moments: list[datetime.datetime], rules: dict[str, int]
 ) -> None:
     volumes = [backup(at) for at in {at.replace(microsecond=0) for at in moments}]
-    marked = mark_backups(volumes, rules)
-    assert {entry.volid for entry in marked} == {volume.volid for volume in volumes}
-    kept = [entry for entry in marked if entry.mark == "keep"]
-    total = sum(rules.values())
-    assert len(kept) <= (total or len(volumes))
-    assert len(kept) >= min(len(volumes), max(rules.get("keep-last", 0), 1 if total else len(volumes)))
-    if marked:
-        assert marked[0].mark == "keep"
+    stay, total = kept(volumes, rules), sum(rules.values())
+    assert len(stay) <= (total or len(volumes))
+    assert len(stay) >= min(len(volumes), max(rules.get("keep-last", 0), 1 if total else len(volumes)))
+    assert stay[:1] == sorted(each.volid for each in volumes)[-1:]
 
 
 @given(MOMENTS, RULE)
 def test_pruning_again_removes_nothing_more(moments: list[datetime.datetime], rules: dict[str, int]) -> None:
     volumes = {entry.volid: entry for entry in (backup(at) for at in moments)}
-    kept = [entry.volid for entry in mark_backups(volumes.values(), rules) if entry.mark == "keep"]
-    again = mark_backups([volumes[name] for name in kept], rules)
-    assert [entry.volid for entry in again if entry.mark == "keep"] == kept
+    stay = kept(volumes.values(), rules)
+    assert kept([volumes[name] for name in stay], rules) == stay
 
 
 @given(MOMENTS, RULE, st.sets(st.integers(0, 39)))
@@ -138,9 +124,6 @@ def test_a_backup_that_has_failed_its_test_displaces_only_other_failed_ones(mome
         msgspec.structs.replace(each, verification=failure) if index in failures else each
         for index, each in enumerate(volumes)
     ]
-
-    def kept(backups: list[Volume]) -> set[str]:
-        return {entry.volid for entry in mark_backups(backups, rules) if entry.mark == "keep"}
-
     failed = {each.volid for each in tested if each.has_failed}
-    assert kept(tested) == kept([each for each in tested if not each.has_failed]) | (kept(volumes) & failed)
+    sound = kept([each for each in tested if not each.has_failed], rules)
+    assert {*kept(tested, rules)} == {*sound} | ({*kept(volumes, rules)} & failed)

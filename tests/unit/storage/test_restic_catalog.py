@@ -3,7 +3,8 @@
 import datetime
 import itertools
 
-from kvorum.storage.kinds.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags
+from kvorum.storage.kinds.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags, part_tags
+from kvorum.storage.model import Verification
 
 
 def listed(id, *tags, day=1):
@@ -40,15 +41,57 @@ def test_changes_of_two_nodes_at_once_both_count_in_any_order():
         assert (backup.state.notes, backup.state.protected) == ("a, ü", True)
 
 
-def test_a_concurrent_protection_permanently_wins_over_a_removal():
-    removed = [data("a", 1), record("r", "a"), record("s", "a", 1, removed=True)]
-    assert catalog_of(removed) == Catalog((), ("a",), ("r", "s"))
-    for id in "bz":
-        snapshots = [*removed, record(id, "a", 1, protected=True)]
-        assert (
-            catalog_of(snapshots).backups
-            and catalog_of([*snapshots, record("u", "a", 2, protected=False)]).backups
-        )
+def test_no_added_snapshot_hides_a_backup_or_makes_it_garbage():
+    real = [data("a", 1), record("r", "a")]
+    twin = listed("f" * 8, *data_tags("b", "backup/vzdump-qemu-100-2026_03_01-21_00_00.restic"), day=2)
+    same_key = listed("e" * 8, *real[0].tags, day=2)
+    forged = [
+        record("s", "a", 1, removed=True),
+        twin,
+        record("t", "b"),
+        same_key,
+        data("c", 3),
+        record("u", "c"),
+    ]
+    for count in range(len(forged) + 1):
+        for added in itertools.combinations(forged, count):
+            catalog = catalog_of([*real, *added])
+            [found] = [each for each in catalog.backups if each.snapshot.id == "a"]
+            assert catalog.named(found.name) is found and not {"a", "r"} & {*catalog.garbage}
+
+
+def test_a_postponed_removal_makes_a_backup_garbage_unless_it_is_protected():
+    snapshots = [data("a", 1), record("r", "a")]
+    assert catalog_of(snapshots).without(["a"]) == Catalog((), ("a", "r"))
+    assert catalog_of([*snapshots, record("s", "a", 1, protected=True)]).without(["a"]).garbage == ()
+
+
+def test_the_records_that_an_earlier_release_has_left_of_a_removed_backup_are_garbage():
+    assert catalog_of([record("r", "a"), record("s", "a", 1, removed=True), record("t", "b")]).garbage == (
+        "r",
+        "s",
+    )
+
+
+def test_a_copy_goes_on_from_its_last_part_and_its_parts_go_when_it_is_complete():
+    name = "backup/vzdump-qemu-100-2026_03_01-21_00_00.restic"
+    parts = [listed(f"p{n}", *part_tags("0123abcd", n, name)) for n in (9, 10, 2)]
+    catalog = catalog_of(parts)
+    assert (catalog.backups, catalog.garbage, catalog.last_part(name, "0123abcd")) == ((), (), "p10")
+    assert catalog.last_part(name, "another") == ""
+    assert {*catalog_of([*parts, data("a", 1), record("r", "a")]).garbage} == {"p9", "p10", "p2"}
+
+
+def test_damage_counts_until_a_later_backup_has_been_read_back():
+    def found(day):
+        at = int(datetime.datetime(2026, 3, day, 12, tzinfo=datetime.UTC).timestamp())
+        return Verification(state="failed", time=at, text="", damaged="drive-scsi0/0/7")
+
+    two = [data("a", 1), record("r", "a"), data("b", 2), record("s", "b")]
+    assert catalog_of([*two, record("t", "a", 1, verification=found(2))]).damage(100) == ["drive-scsi0/0/7"]
+    assert catalog_of([*two, record("t", "a", 1, verification=found(1))]).damage(100) == []
+    no_boot = Verification(state="failed", time=found(2).time, text="")
+    assert catalog_of([*two, record("t", "b", 1, verification=no_boot)]).damage(100) == []
 
 
 def test_the_stored_format_is_unchanged():

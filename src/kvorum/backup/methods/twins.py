@@ -73,9 +73,11 @@ async def take_copy(ctx: Context, p: CopyOrder) -> str:
     async def run(log: TaskLog) -> None:
         log.line(f"receiving a copy of '{order.original.volid}'")
         try:
-            await ctx.service(Writer).write(order, log)
+            packed = await ctx.service(Writer).write(order, log)
         except DamagedSource as error:
             raise DamagedArchive(str(error)) from None
+        if packed is not None and order.content is not None:
+            log.line(f"read {packed.total - packed.zero - packed.reused} bytes of new pieces")
 
     return ctx.service(TaskRunner).start(Work(TASK, str(order.subject[1]), run), "root@pam")
 

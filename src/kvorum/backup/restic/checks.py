@@ -12,8 +12,8 @@ from kvorum.backup.restic.manifest import Manifest, Piece
 from kvorum.backup.restic.sums import Sums
 
 CYCLE_S = 30 * 86400
-_SPREAD = 0.6180339887498949
-"""The multiples of this number spread any run of pieces evenly over the cycle."""
+_STEP_S = 1_601_947
+"""The golden section of the cycle. Its multiples spread any run of pieces evenly."""
 
 
 def new_pieces(manifest: Manifest, sums: Sums, checked: Sums) -> list[Piece]:
@@ -23,8 +23,8 @@ def new_pieces(manifest: Manifest, sums: Sums, checked: Sums) -> list[Piece]:
 
 def due_pieces(manifest: Manifest, since: int) -> list[Piece]:
     """Returns the pieces whose turn has come between the Unix time ``since`` and the backup."""
-    share, start = (manifest.created - since) / CYCLE_S, since / CYCLE_S
-    return [each for each in manifest.pieces() if (each.number * _SPREAD - start) % 1 < share]
+    elapsed_s = manifest.created - since
+    return [each for each in manifest.pieces() if (each.number * _STEP_S - since) % CYCLE_S < elapsed_s]
 
 
 def suspects_first(pieces: Iterable[Piece], suspects: Collection[str]) -> list[Piece]:

@@ -19,7 +19,6 @@ from typing import NamedTuple
 import msgspec
 
 from kvorum.backup.cluster_settings import ClusterSettings
-from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.places.model import Place
@@ -363,10 +362,12 @@ class Twins:
     async def _copy(self, owed: _Open, place: Place, log: TaskLog) -> None:
         debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
         owed.moved_at, log = clock.now(), _Watched(log, owed)
+        is_known = False
         type = GuestType.CONTAINER if prune.is_of_container(debt.volume) else GuestType.VM
         try:
             listed = (await self._backups(volume.storage, debt.vmid)).get(debt.volume)
             if listed and listed.verification and listed.verification.damaged is not None:
+                is_known = True
                 raise DamagedSource(listed.verification.text, listed.verification.damaged)
             if listed:
                 shown = f"copying the backup of {type.label(debt.vmid)} to {place}"
@@ -378,7 +379,10 @@ class Twins:
         except DamagedSource as error:
             owed.damage = str(error)
             log.warn(f"no second copy: {error}; back the guest up again")
-            await note_damage(self._storages, volume, error)
+            if not (is_known or self._storages.volumes.frozen(volume)):
+                await self._storages.volumes.save_verification(
+                    volume, str(error), failed=True, damaged=error.piece
+                )
             listed = None
         except Impossible as error:
             log.warn(f"'{volume}' gets no second copy: {error}")

@@ -132,7 +132,7 @@ class Writer:
             "copies of backups", self._remove, lambda each: Pending(f"'{each.file}' is an incomplete copy")
         )
 
-    async def write(self, order: Order, log: TaskLog) -> None:
+    async def write(self, order: Order, log: TaskLog) -> Packed | None:
         """Make a copy and check it, unless an earlier attempt has completed it.
 
         Raises ``DamagedSource``, ``Impossible``, and any other ``KvorumError``.
@@ -140,7 +140,7 @@ class Writer:
         kind, (type, vmid, at) = backup_storage(self._storages, order.options.storage), order.subject
         async with self._locks[vmid]:  # the attempt of a node that has lost its power may still run
             if not await self._is_missing(kind, order):
-                return
+                return None
             await self._intents.finish(self._remove)
             target = await target_of_copy(self._storages, type, vmid, at, order.options)
             point = origins.mark(order.volume.storage) + secrets.token_hex(4)
@@ -159,6 +159,7 @@ class Writer:
                 point, packed, order.original.notes or "", order.original.identity or "", log
             )
         self._storages.volumes.note_changed_backups(kind.id)
+        return packed
 
     async def _remove(self, record: Partial) -> None:
         await remove_partial(self._storages, record.storage, record.file)
@@ -225,7 +226,7 @@ class Writer:
         self, source: _Disks, order: Order, target: Target, point: str, log: TaskLog
     ) -> Packed:
         """Back the disks of the original up like a guest's."""
-        (type, vmid, at), identity = order.subject, order.original.identity or ""
+        (type, vmid, _), identity = order.subject, order.original.identity or ""
         socket, content = source.socket, source.content
         disks = [Disk(device=name, socket=str(socket), export=name) for name in content.devices]
         job = target.job(point, identity, content.configs, disks)
@@ -235,7 +236,7 @@ class Writer:
             copying = Copying(
                 origin=origin, sums=sums, part=target.last_part(origin), least_part_bytes=PART_BYTES
             )
-            job = replace(job, time=at, copy=copying)
+            job = replace(job, copy=copying)
         async with contextlib.AsyncExitStack() as stack:
             if type is GuestType.CONTAINER and isinstance(target, File):
                 config = ContainerConfig.parse(vmid, content.configs.get(backups.CONFIG, ""), backups.CONFIG)

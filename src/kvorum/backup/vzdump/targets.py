@@ -145,6 +145,7 @@ class _Repository(Target):
     kind: ResticStorage
     volume: VolumeId
     vmid: int
+    at: int
     catalog: Catalog
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Save:
@@ -152,7 +153,7 @@ class _Repository(Target):
         return Save(
             repository=self.kind.repository, volume=self.name, tags=data_tags(point, self.volume.name),
             base=previous.snapshot.id if previous else "", configs=configs, disks=disks,
-            now=int(time.time()), damage=self.catalog.damage(self.vmid),
+            time=self.at, now=int(time.time()), damage=self.catalog.damage(self.vmid),
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
 
@@ -241,7 +242,7 @@ async def target_of(storages: Storages, type: GuestType, vmid: int, options: Bac
     while True:
         now = time.time()  # the clock of strftime lags behind this one
         stem = _stem(type, vmid, now)
-        target = await _named(stem, storages, type, vmid, options)
+        target = await _named(storages, type, vmid, int(now), options)
         if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
             return target
@@ -254,7 +255,7 @@ async def target_of_copy(
     """Like ``target_of``, for a copy of the backup that began at the Unix time ``at``."""
     if isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
         return await _on_server(storages, kind, type, vmid, options, at)
-    target = await _named(stem := _stem(type, vmid, at), storages, type, vmid, options)
+    target, stem = await _named(storages, type, vmid, at, options), _stem(type, vmid, at)
     _recent.append(target.name.rpartition(stem)[0] + stem)
     return target
 
@@ -268,7 +269,8 @@ async def _until_second(second: float) -> None:
     await until(lambda: not 0 < second - time.time() <= MAX_CLOCK_WAIT_S, every_s=0.05)
 
 
-async def _named(stem: str, storages: Storages, type: GuestType, vmid: int, options: BackupOptions) -> Target:
+async def _named(storages: Storages, type: GuestType, vmid: int, at: int, options: BackupOptions) -> Target:
+    stem = _stem(type, vmid, at)
     name = ".".join(filter(None, (stem, "vma" if type is GuestType.VM else "tar", options.compress)))
     if not options.storage:
         path, stored = Path(options.dumpdir, name), None
@@ -276,7 +278,7 @@ async def _named(stem: str, storages: Storages, type: GuestType, vmid: int, opti
             raise BackupError(f"dumpdir: the directory '{path.parent}' does not exist")
     elif isinstance(kind := backup_storage(storages, options.storage), ResticStorage):
         volume = VolumeId(kind.id, f"backup/{stem}.{FORMAT}")
-        return await _in_repository(storages, kind, (type, vmid), volume, options)
+        return await _in_repository(storages, kind, (type, vmid, at), volume, options)
     else:
         await kind.activate()
         volume = VolumeId(kind.id, f"backup/{name}")
@@ -307,11 +309,11 @@ def backup_storage(storages: Storages, name: str) -> StorageKind:
 async def _in_repository(
     storages: Storages,
     kind: ResticStorage,
-    guest: tuple[GuestType, int],
+    subject: tuple[GuestType, int, int],
     volume: VolumeId,
     options: BackupOptions,
 ) -> Target:
-    (type, vmid), catalog = guest, await kind.catalog(create=True)
+    (type, vmid, at), catalog = subject, await kind.catalog(create=True)
     previous = catalog.newest(vmid)
     return _Repository(
         options=options,
@@ -322,6 +324,7 @@ async def _in_repository(
         storages=storages,
         catalog=catalog,
         vmid=vmid,
+        at=at,
         kind=kind,
         volume=volume,
     )

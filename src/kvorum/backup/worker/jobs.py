@@ -164,7 +164,7 @@ class Save(_Writing, frozen=True, kw_only=True, tag="save"):
     volume: str
     tags: list[str]
     time: int = 0
-    """The snapshot's time in Unix seconds, if that is not now."""
+    """The time in the backup's name, in Unix seconds. The snapshot gets it."""
     base: str = ""
     """The restic snapshot id of the guest's previous backup.
 

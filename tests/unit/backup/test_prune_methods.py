@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from memory_store import MemoryStore
 from stand_ins import Everything, Lines
 
+from kvorum.backup.methods.prune import PruneParameters, preview, remove
+from kvorum.backup.places.pruner import Pruner
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.paths import Paths
 from kvorum.interface import Authority, Context, Identity, Services
 from kvorum.storage import Storages
 from kvorum.storage.errors import StorageConfigError
-from kvorum.storage.methods.prune import PruneParameters, preview, remove
 
 DAYS = ("2026_05_01", "2026_05_02", "2026_05_03")
 
@@ -49,6 +51,7 @@ class World:
     def context(self, authority: Authority) -> Context:
         services = Services()
         services.add(Storages, self.storages)
+        services.add(Pruner, Pruner(self.store, self.storages, Mock()))
         return Context(self.store, services, Identity("user@pve"), authority)
 
     async def pruned(self, params: Mapping[str, object], authority: Authority | None = None) -> Lines:
