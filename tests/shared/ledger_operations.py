@@ -14,9 +14,10 @@ import subprocess
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 from crossing_plan import Step
-from crossing_site import Client, Row
+from crossing_site import Client, Row, Stuck
 from ledger import Ledger
 from ledger_plan import CLONE, MAIN
 from ledger_reader import Reader, Seen, archive_of, disks_in, state_name, write_commands, write_file
@@ -421,18 +422,47 @@ class Operations(User):
 
     async def _back_up(self) -> None:
         await self._stop()
-        await self._do(
-            "POST /nodes/{node}/vzdump",
-            {"vmid": self._vmid, "storage": "shared", "prune-backups": "keep-last=2"},
-        )
-        self._release_states(self._entries("backup")[1:])
+        places = {"storage": "shared"} if self._maybe(0.4) else {"storage": "local", "second-node": "auto"}
+        options = {"vmid": self._vmid, "prune-backups": "keep-last=2", **places}
+        async with self._pruning(lambda place: place["storage"] == places["storage"]):
+            await self._do("POST /nodes/{node}/vzdump", options)
 
     async def _prune_backups(self) -> None:
-        self._choose(self._entries("backup"))
+        """Prune one place, often after pinning a backup in one place."""
+        here = [p for each in self._entries("backup") for p in each["places"] if p["node"] in self._nodes()]
+        place = self._choose(here)
+        if self._maybe():
+            pin = self._choose(here)
+            route, volume = (
+                "PUT /nodes/{node}/storage/{storage}/content/{volume}",
+                quote(pin["volid"], safe=""),
+            )
+            await self._do(route, {"protected": True}, volume=volume, **_where(pin))
         rule = {"vmid": self._vmid, "prune-backups": "keep-last=1"}
-        route = "DELETE /nodes/{node}/storage/{storage}/prunebackups"
-        await self._do(route, rule, node=self._nodes()[0], storage="shared")
-        self._release_states(self._entries("backup")[1:])
+        async with self._pruning(lambda each: each["storage"] == place["storage"], place):
+            await self._do("DELETE /nodes/{node}/storage/{storage}/prunebackups", rule, **_where(place))
+
+    @contextlib.asynccontextmanager
+    async def _pruning(
+        self, is_pruned: Callable[[Row], bool], only: Row | None = None
+    ) -> AsyncIterator[None]:
+        """Release the older backups that have no other place. A pinned one must keep all its places."""
+
+        async def backups() -> list[Row]:
+            timeline = await self._api.get(f"/kvorum/guests/{self._vmid}/timeline")
+            return [each for each in timeline["entries"] if each["kind"] == "backup"]
+
+        def is_hit(place: Row) -> bool:
+            return is_pruned(place) and (only is None or place.get("shared") or place["node"] == only["node"])
+
+        before = await backups()
+        yield
+        pinned = [each for each in before if any(place.get("protected") for place in each["places"])]
+        left = {(p["volid"], p["node"]) for each in await backups() for p in each["places"]}
+        if lost := [p for each in pinned for p in each["places"] if (p["volid"], p["node"]) not in left]:
+            raise Stuck(f"a pinned backup has lost {lost}")
+        older = [each for each in before if each not in pinned and any(map(is_hit, each["places"]))][1:]
+        self._release_states(each for each in older if all(map(is_hit, each["places"])))
 
     async def _restore(self) -> None:
         """Restore a backup over the guest, or create the guest again."""
@@ -440,6 +470,7 @@ class Operations(User):
         node = self._node if self._seen.node else self._nodes()[0]
         options = {
             **archive_of(self._type, entry),
+            "archive-node": entry["places"][0]["node"],
             "force": True,
             "storage": self._site.disk_storages["local"],
         }
@@ -569,7 +600,8 @@ class Operations(User):
         """Cut the guest's node, and return the guest's replica on another node."""
         replicas = (each["copy"] for each in self._entries("copy") if each["copy"]["kind"] == "replica")
         usable = [each for each in replicas if each["origin"] == "job" and each["node"] != self._node]
-        replica = self._choose(() if self._api.away else usable)
+        has_local_disk = any(not volume.startswith("shared:") for volume in self._disks().values())
+        replica = self._choose(usable if has_local_disk and not self._api.away else ())
         self._note(f"  FAULT cut {self._node}")
         self._api.away.add(self._node)
         await self._site.cut(self._seen.node)
@@ -641,6 +673,10 @@ class Operations(User):
         node = await self._api.owner(self._vmid)
         for replica in (each for each in replicas if each["node"] == node):
             self._release_lacking(replica)
+
+
+def _where(place: Row) -> dict[str, object]:
+    return {"node": place["node"], "storage": place["storage"]}
 
 
 def _moving(type: str) -> dict[str, object]:

@@ -55,6 +55,10 @@ SENTENCES = {
     "ha-unknown": "not known on this node now",
 }
 """The words for each code. A part in brackets is left out if the finding lacks its value."""
+_OF_DAMAGE = {
+    "backup-test-failed": "from {time}[ on {storage}], but it is damaged",
+    "test-failed": "a backup proved damaged at {time}",
+}
 HA_CAUSES = {
     "alone": "no other node runs HA",
     "rules": "its rules allow no other node",
@@ -151,8 +155,11 @@ def sentence(finding: dict[str, Any]) -> str:
         values["storage"] = " and ".join(places)
     if finding["code"] == "backup-beside-disk":
         values.setdefault("cause", "storage")
+    text = SENTENCES.get(finding["code"], "{code}")
+    if finding.get("cause") == "damaged":
+        text = _OF_DAMAGE.get(finding["code"], text)
     if "time" in finding:
         values["time"] = time.strftime("%Y-%m-%d %H:%M", time.localtime(finding["time"]))
-    pieces = SENTENCES.get(finding["code"], "{code}").replace("]", "[").split("[")
+    pieces = text.replace("]", "[").split("[")
     kept = (p for n, p in enumerate(pieces) if n % 2 == 0 or values[p.partition("{")[2].partition("}")[0]])
     return "".join(kept).format_map(values)

@@ -34,6 +34,8 @@ _NAME = re.compile(
 _SERVER_NAME = re.compile(r"backup/(?P<type>vm|ct)/(?P<vmid>[0-9]+)/(?P<at>[0-9-]{10}T[0-9:]{8}Z)")
 """Matches the name of a backup on a Proxmox Backup Server. Its time is in UTC."""
 _MAX_KEEP = 10_000
+YEARS = range(1900, 9000)
+"""The years that a backup can have. Near the calendar's ends, times can't be converted."""
 
 
 def parse(text: str) -> dict[str, int]:
@@ -92,7 +94,7 @@ def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
     try:
         if match := _NAME.fullmatch(name):
             at = datetime.datetime.strptime(match["at"], "%Y_%m_%d-%H_%M_%S")
-            return match["type"], int(match["vmid"]), at
+            return (match["type"], int(match["vmid"]), at) if at.year in YEARS else None
         if match := _SERVER_NAME.fullmatch(name):
             at = datetime.datetime.fromtimestamp(datetime.datetime.fromisoformat(match["at"]).timestamp())
             return "qemu" if match["type"] == "vm" else "lxc", int(match["vmid"]), at

@@ -165,12 +165,12 @@ def of_backups(
 
     ``home`` is the guest's node. ``restricted`` has the storages on which the caller may not delete.
     """
-    copies: dict[Backup, list[tuple[Place, Volume]]] = {}
+    copies: dict[tuple[Backup, bool], list[tuple[Place, Volume]]] = {}
     for place, volume in found:
         if (backup := backup_of(volume)) is not None:
-            copies.setdefault(backup, []).append((place, volume))
+            copies.setdefault((backup, bool(volume.earlier)), []).append((place, volume))
     entries = []
-    for backup, group in copies.items():
+    for (backup, _), group in copies.items():
         id, any_copy = f"{BACKUP}{backup.at:%Y%m%d-%H%M%S}", group[0][1]
         is_other_type = type is not None and is_of_container(any_copy.volid) != (type is GuestType.CONTAINER)
         is_earlier = bool(any_copy.earlier) or is_other_type

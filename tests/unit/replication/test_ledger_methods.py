@@ -46,7 +46,7 @@ EXCUSED = {
         DELETE /kvorum/snapshot-jobs/{id}
         PUT /kvorum/cluster/protection
         PUT /storage/{storage}
-        PUT /nodes/{node}/storage/{storage}/content/{volume}
+        POST /kvorum/cluster/offsite
         POST /kvorum/nodes/{node}/setup/address
         POST /kvorum/cluster/settings/release
     """,
@@ -78,6 +78,9 @@ EXCUSED = {
         POST /nodes/{node}/storage/{storage}/download-url
         POST /nodes/{node}/storage/{storage}/oci-registry-pull
         POST /nodes/{node}/storage/{storage}/upload
+    """,
+    "It takes only files that are damaged already out of a repository, and keeps them.": """
+        POST /kvorum/nodes/{node}/storage/{storage}/repair
     """,
     "It writes inside a volume, as its guest would.": """
         POST /kvorum/nodes/{node}/lxc/{vmid}/fsck

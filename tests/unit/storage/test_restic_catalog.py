@@ -2,8 +2,17 @@
 
 import datetime
 import itertools
+import json
 
-from kvorum.storage.kinds.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags, part_tags
+from kvorum.storage.kinds.restic.catalog import (
+    Catalog,
+    Record,
+    SnapshotRow,
+    catalog_of,
+    data_tags,
+    part_tags,
+    rows_of,
+)
 from kvorum.storage.model import Verification
 
 
@@ -58,6 +67,14 @@ def test_no_added_snapshot_hides_a_backup_or_makes_it_garbage():
             catalog = catalog_of([*real, *added])
             [found] = [each for each in catalog.backups if each.snapshot.id == "a"]
             assert catalog.named(found.name) is found and not {"a", "r"} & {*catalog.garbage}
+
+
+def test_an_added_snapshot_with_an_impossible_time_hides_nothing():
+    times = ("2026-03-01T00:00:00Z", "0000-02-01T00:00:00Z", "0001-01-01T00:00:00+01:00")
+    rows = rows_of(json.dumps([{"id": str(number), "time": time} for number, time in enumerate(times)]))
+    assert [row.id for row in rows] == ["0"]
+    ancient = listed("b", *data_tags("b", "backup/vzdump-qemu-100-0001_01_01-00_00_00.restic"))
+    assert catalog_of([ancient, record("r", "b")]).backups == ()
 
 
 def test_a_postponed_removal_makes_a_backup_garbage_unless_it_is_protected():

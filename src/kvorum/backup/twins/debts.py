@@ -355,7 +355,8 @@ class Twins:
                 each.due, each.error = 0.0, ""
             return
         with contextlib.suppress(KvorumError):  # the next run frees the space
-            await self._reach.pruner.reclaim(place, log)
+            if errors or any(each.debt.options.removes for each in debts):
+                await self._reach.pruner.reclaim(place, log)
         if errors:
             raise next(iter(errors.values()))
 

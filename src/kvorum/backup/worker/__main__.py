@@ -73,6 +73,7 @@ def _run_job(job: Job) -> Report:
         case Serve(archive=archive):
             if isinstance(archive, str):
                 return serving.serve(job, archive, _send_report)
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit())
             with _opened(archive) as backup:
                 return pieced.serve(job, backup, _send_report)
         case PackFiles():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar, cast
 
@@ -37,6 +38,7 @@ from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.repository import Snapshot
 
 INSPECT_DEADLINE_S = 30.0
+UNMOUNT_S = 5.0
 _MAX_LINE_BYTES = 64 << 20
 """The size limit for a line from the worker. One line may hold all configuration files of an archive."""
 OnReport = Callable[[Progress | Notice], None]
@@ -142,8 +144,19 @@ async def _worker(job: Job) -> AsyncIterator[Process]:
     ]
     environment = programs.in_english(**programs.reusing_memory(32, 128))
     async with Process(command, _MAX_LINE_BYTES, stdin=PIPE, env=environment) as process:
-        yield process
+        try:
+            yield process
+        finally:
+            if isinstance(job, Serve) and isinstance(job.archive, Snapshot):
+                await _unmount(process)
         process.kill()  # a worker that has ended by itself may have left children
+
+
+async def _unmount(process: Process) -> None:
+    """Let a worker end its restic, which removes its lock. A stale lock keeps space from being freed."""
+    process.send_signal(signal.SIGTERM)
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(process.wait(), UNMOUNT_S)
 
 
 def _namespace_prefix(job: Job) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ No added snapshot hides a backup, because an intruder can add any snapshot on an
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
@@ -164,6 +165,19 @@ def data_tags(key: str, name: str) -> list[str]:
 def part_tags(origin: str, number: int, name: str) -> list[str]:
     """Returns the tags for the snapshot of a ``Part``. No record has its key."""
     return data_tags(f"{origin}{_PART}{number}", name)
+
+
+def rows_of(text: str) -> list[SnapshotRow]:
+    """Parses ``restic snapshots --json``. Raises ``msgspec.MsgspecError``.
+
+    A snapshot with an impossible time is left out, because it must not hide the others.
+    """
+    rows = []
+    for raw in msgspec.json.decode(text, type=list[msgspec.Raw] | None) or ():
+        with contextlib.suppress(msgspec.ValidationError):
+            row = msgspec.json.decode(raw, type=SnapshotRow)
+            rows += [row] if row.time.tzinfo and row.time.year in prune.YEARS else []
+    return rows
 
 
 def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:

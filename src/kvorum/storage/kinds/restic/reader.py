@@ -16,7 +16,7 @@ import time
 import msgspec
 
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds.restic.catalog import Catalog, SnapshotRow, catalog_of
+from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, rows_of
 from kvorum.storage.kinds.restic.repository import Repository, ResticError
 
 CHECK_EVERY_S = 300.0
@@ -74,7 +74,7 @@ class CatalogReader:
     def _read(self) -> Catalog:
         text = self.repository.run("snapshots", "--json", "--no-lock", deadline_s=DEADLINE_S)
         try:
-            return catalog_of(msgspec.json.decode(text, type=list[SnapshotRow] | None) or [])
+            return catalog_of(rows_of(text))
         except msgspec.MsgspecError as error:
             storage = self.repository.storage
             raise ResticError(
