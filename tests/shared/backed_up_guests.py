@@ -139,9 +139,10 @@ def _content(seed: int) -> bytes:
     return b"".join(noise[at : at + BLOCK] + b"\1" * BLOCK for at in range(0, len(noise), BLOCK))
 
 
-def damage_a_pack(folder: Path) -> None:
-    """Change three bytes in the middle of a repository's largest file."""
-    pack = max((folder / "data").glob("*/*"), key=lambda path: path.stat().st_size)
+def damage_a_pack(folder: Path, rng: random.Random | None = None) -> None:
+    """Change three bytes in the middle of a repository's largest file, or of a random large one."""
+    packs = sorted((folder / "data").glob("*/*"), key=lambda path: -path.stat().st_size)
+    pack = rng.choice(packs[:20]) if rng else packs[0]
     pack.chmod(0o600)
     with pack.open("r+b") as file:
         file.seek(pack.stat().st_size // 2)

@@ -40,7 +40,7 @@ async def run_job(nodes: ThreeNodes) -> str:
         nodes[nodes.node_of(100)],
         {task.upid for task in await nodes.tasks(nodes.node_of(100), "vzdump")},
     )
-    await start_job(node.services, node.store, backup_jobs(node.store)["nightly"])
+    await start_job(node.daemon.services, node.store, backup_jobs(node.store)["nightly"])
     (task,) = (each for each in await nodes.tasks(node.name, "vzdump") if each.upid not in before)
     return task.log
 
@@ -64,7 +64,7 @@ async def test_after_known_damage_each_backup_fails_until_the_repair(three_nodes
     assert "pvesm repair" in await run_job(nodes)
     await guest.until_faults("backup-failed")
     assert "1 damaged files" in (await nodes.run("POST", f"/kvorum/nodes/n1/storage/{STORAGE}/repair")).log
-    assert "TASK OK" in await run_job(nodes)
+    assert "finished successfully" in await run_job(nodes)  # restic before 0.17 warns that it frees no space
     await guest.until_faults()
     for place in (await guest.entries())[0]["places"]:
         await guest.assert_restores(place, guest.pieces)

@@ -156,7 +156,8 @@ async def _unmount(process: Process) -> None:
     """Let a worker end its restic, which removes its lock. A stale lock keeps space from being freed."""
     process.send_signal(signal.SIGTERM)
     with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(process.wait(), UNMOUNT_S)
+        async with asyncio.timeout(UNMOUNT_S):
+            await process.wait()
 
 
 def _namespace_prefix(job: Job) -> tuple[str, ...]:
