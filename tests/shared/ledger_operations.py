@@ -611,11 +611,11 @@ class Operations(User):
         """Cut the guest's node, and switch to a replica in one of the manual's ways."""
         lost, replica = self._node, await self._cut()
         node, way = replica["node"], self._rng.random()
+        options = {"copy": replica["copy"], "node": node, "source-is-off": True, "start": False}
         if way < 0.45:
             route = "POST /kvorum/nodes/{node}/replicas/{id}/take-over"
             await self._do(route, {"source-is-off": True}, node=node, id=replica["job"])
         elif way < 0.9:
-            options = {"copy": replica["copy"], "node": node, "source-is-off": True, "start": False}
             await self._do("POST /kvorum/copies/{vmid}/recover", options)
         else:
             folder = "lxc" if self._type == "lxc" else "qemu-server"
@@ -623,7 +623,11 @@ class Operations(User):
                 node, *(f"nodes/{name}/{folder}/{self._vmid}.conf" for name in (lost, node))
             )
             await self._do("POST /kvorum/cluster/ha/fence-confirm", {"node": lost})
-            await self._do("POST /nodes/{node}/{type}/{vmid}/status/start", node=node)
+            try:
+                await self._do("POST /nodes/{node}/{type}/{vmid}/status/start", node=node)
+            except KvorumError as error:  # a start takes only the newest replica, if that is complete
+                assert "To use " in str(error), error
+                await self._do("POST /kvorum/copies/{vmid}/recover", options)
         self._release_lacking(replica)
 
     @contextlib.asynccontextmanager
