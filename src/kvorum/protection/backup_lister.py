@@ -62,8 +62,8 @@ class _Watch:
         self.devices = Probe(f"devices of storage '{entry.id}'", self._beside)
         self.neighbours: list[StorageKind] = []
         """The other storages for disks. ``devices`` compares them with this one."""
-        self.pinned: list[str] = []
-        """The volume ids of the protected backups in the last listing."""
+        self.pinned: dict[str, bool] = {}
+        """Whether each backup in the last listing is protected, by volume id."""
         self.disks: dict[str, tuple[str, ...]] = {}
         """The disks of the newest backups, by volume id."""
         self.unreadable_until: dict[str, float] = {}
@@ -77,7 +77,7 @@ class _Watch:
 
     def _list(self) -> _Listed:
         volumes = self._kind.list_blocking(None, ("backup",))
-        self.pinned = [each.volid for each in volumes if each.protected]
+        self.pinned = {each.volid: bool(each.protected) for each in volumes}
         ids = {(v.vmid, backup_lists.owner_of(v.identity), v.ctime): v.volid for v in volumes}
         return [(each, ids[each.vmid, each.owner, each.time]) for each in backup_lists.entries_of(volumes)]
 

@@ -6,7 +6,7 @@ The node that lists a place keeps the file up to date.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
@@ -33,9 +33,13 @@ def pinned(store: Store, storages: Iterable[StorageEntry]) -> set[str]:
     return {key for place in places & by_place.keys() for key in by_place[place]}
 
 
-async def note_all(store: Store, entry: StorageEntry, volids: Iterable[str]) -> None:
-    """Record all pinned backups of a storage of this node. Raises ``KvorumError``."""
-    await _change(store, entry, lambda _: {*map(key_of, volids)})
+async def note_all(store: Store, entry: StorageEntry, listed: Mapping[str, bool]) -> None:
+    """Record which of the listed backups on a storage of this node are pinned. Raises ``KvorumError``.
+
+    A backup that is not listed keeps its pin, because its disk may only be unplugged.
+    """
+    with_pin = {key_of(volid) for volid, is_pinned in listed.items() if is_pinned}
+    await _change(store, entry, lambda keys: keys - {*map(key_of, listed)} | with_pin)
 
 
 async def note_one(store: Store, entry: StorageEntry, volid: str, *, is_pinned: bool) -> None:

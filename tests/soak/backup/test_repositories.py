@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 import shutil
 from pathlib import Path
@@ -20,6 +21,7 @@ from kvorum.backup.service import start_job
 from kvorum.backup.twins import writer
 from kvorum.backup.twins.debts import Twins
 from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
 from kvorum.storage import Storages
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 
@@ -91,6 +93,46 @@ async def test_a_repository_that_has_lost_old_data_for_good_frees_space_again_or
     await guest.assert_restores(newest, guest.pieces)
 
 
+@pytest.mark.parametrize("has_lost_index", [True, False])
+async def test_neither_pruning_nor_a_repair_loses_data_that_is_intact(
+    three_nodes: ThreeNodes, has_lost_index: bool
+) -> None:
+    """The index lacks the data, or lists it twice."""
+    nodes, guest = three_nodes, await with_job(three_nodes, **{"prune-backups": "keep-last=2"})
+    index = repository(nodes, "n1") / "index"
+    await run_job(nodes)
+    await guest.write(0)
+    old = {*index.iterdir()}
+    await run_job(nodes)
+    saved = {file: file.read_bytes() for file in index.iterdir()}
+    if has_lost_index:
+        max(old, key=lambda file: file.stat().st_size).unlink()
+        _, oldest = (entry["places"][0]["volid"] for entry in await guest.entries())
+        with contextlib.suppress(TaskFailed):
+            await nodes.run("DELETE", f"/nodes/n1/storage/{STORAGE}/content/{quote(oldest, safe='')}")
+    else:
+        await nodes.run("POST", f"/kvorum/nodes/n1/storage/{STORAGE}/repair")
+        for file in saved.keys() - index.iterdir():
+            file.write_bytes(saved[file])
+    assert "has no damage" in (await nodes.run("POST", f"/kvorum/nodes/n1/storage/{STORAGE}/repair")).log
+    await guest.assert_restores((await guest.entries())[0]["places"][0], guest.pieces)
+
+
+async def test_damage_stays_known_after_the_removal_of_the_backup_that_has_shown_it(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes, guest = three_nodes, await with_job(three_nodes)
+    for _ in range(2):
+        await run_job(nodes)
+    damage_a_pack(repository(nodes, "n1"))
+    newest = (await guest.entries())[0]["places"][0]["volid"]
+    with pytest.raises(TaskFailed):
+        await nodes.run("POST", "/kvorum/nodes/n1/qemu/101/restore", {"archive": newest})
+    with contextlib.suppress(TaskFailed):  # pruning may meet the damage
+        await nodes.run("DELETE", f"/nodes/n1/storage/{STORAGE}/content/{quote(newest, safe='')}")
+    assert len(await guest.entries()) == 1 and "pvesm repair" in await run_job(nodes)
+
+
 async def test_a_damaged_original_is_not_copied_and_a_damaged_copy_is_not_green(
     three_nodes: ThreeNodes,
 ) -> None:
@@ -111,6 +153,18 @@ async def test_a_damaged_original_is_not_copied_and_a_damaged_copy_is_not_green(
     assert "no second copy" in await run_job(nodes)
     await guest.until_faults("backup-failed")
     assert [place["node"] for place in (await guest.entries())[0]["places"]] == ["n1"]
+
+
+async def test_the_copy_of_a_failed_backup_counts_as_failed_too(three_nodes: ThreeNodes) -> None:
+    nodes, guest = three_nodes, await with_job(three_nodes, 4, **{"second-node": "n2"})
+    await nodes["n2"].kill()
+    await run_job(nodes)
+    volume = VolumeId.parse((await guest.entries())[0]["places"][0]["volid"])
+    await nodes["n1"].service(Storages).volumes.save_verification(volume, "its disk is damaged", failed=True)
+    await nodes["n2"].boot()
+    await until(lambda: not nodes["n1"].service(Twins)._open)
+    (row,) = await nodes.call("GET", f"/nodes/n2/storage/{STORAGE}/content")
+    assert row["verification"]["state"] == "failed"
 
 
 async def test_a_copy_resumes_after_a_power_cut_of_its_target(three_nodes: ThreeNodes) -> None:

@@ -9,7 +9,7 @@ from backed_up_guests import MIB, STORAGE, KnownGuest, add_repositories, reposit
 from restic_repository import needs_restic
 from three_nodes import ThreeNodes, until
 
-from kvorum.storage import pins
+from kvorum.storage import Storages, pins
 
 pytestmark = needs_restic
 JOB = {"vmid": 100, "storage": STORAGE, "second-node": "n2", "prune-backups": "keep-last=2"}
@@ -48,6 +48,8 @@ async def test_no_pruning_takes_the_copy_of_a_backup_that_is_pinned_on_a_node_th
         "PUT", f"/nodes/n1/storage/local/content/{oldest.replace('/', '%2F')}", {"protected": 1}
     )
     await until(lambda: cluster.store.read(pins.FILE))
+    # The disk is unplugged, and then the node is off.
+    await pins.note_all(cluster["n1"].store, cluster["n1"].service(Storages).config().get("local"), {})
     await cluster["n1"].kill()
     await cluster.run("DELETE", "/nodes/n2/storage/local/prunebackups", {"prune-backups": "keep-last=1"})
     rows = await cluster.call("GET", "/nodes/n2/storage/local/content", {"content": "backup"})

@@ -111,6 +111,12 @@ def test_damage_counts_until_a_later_backup_has_been_read_back():
     assert catalog_of([*two, record("t", "b", 1, verification=no_boot)]).damage(100) == []
 
 
+def test_a_backup_from_the_future_is_no_base():
+    catalog = catalog_of([data("a", 1), record("r", "a"), data("b", 30), record("s", "b")])
+    now = datetime.datetime(2026, 3, 9, tzinfo=datetime.UTC).timestamp()
+    assert catalog.until(now).newest(100).state.key == "a"
+
+
 def test_the_stored_format_is_unchanged():
     assert Record(key="a", size=1).tag == "kvorum-record=%7B%22key%22%3A%22a%22%2C%22size%22%3A1%7D"
     assert data_tags("a", "name") == ["name", "kvorum-data=a"]

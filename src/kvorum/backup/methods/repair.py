@@ -40,8 +40,6 @@ async def repair_repository(ctx: Context, p: RepairParameters) -> Work:
         raise ParameterError({"storage": f"'{p.storage}' is append-only; repair it on its server"})
 
     async def run(log: TaskLog) -> None:
-        count = await kind.run_with_watchdog(repair(kind.repository, log.line))
-        done = f"{count} damaged files are out of use; now back the guests up again"
-        log.line(result(done if count else "the repository has no damage"))
+        log.line(result(await kind.run_with_watchdog(repair(kind.repository, log.line))))
 
     return Work("repair", p.storage, run)

@@ -63,6 +63,7 @@ from kvorum.storage.kinds.directory import attributes
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.kinds.restic.storage import ResticStorage
+from kvorum.storage.roles.backups import Backups
 from kvorum.storage.space import Need
 
 PART_BYTES = 1 << 30
@@ -158,6 +159,8 @@ class Writer:
             await target.complete(
                 point, packed, order.original.notes or "", order.original.identity or "", log
             )
+            if (found := order.original.verification) is not None and found.state == "failed":
+                await Backups.of(kind).save_verification(VolumeId.parse(target.volid), found)
         self._storages.volumes.note_changed_backups(kind.id)
         return packed
 

@@ -36,6 +36,8 @@ from kvorum.storage.roles.backups import Backups
 
 MAX_CLOCK_WAIT_S = 5.0
 """How long a backup waits if its guest's previous backup on a server seems to be from the future."""
+MAX_AHEAD_S = 86400
+"""Nothing builds on a backup that is dated further ahead. It would stay the newest, and end all checks."""
 KEPT_FAILURE_LOGS = 10
 """How many logs of a guest's failed backups a storage keeps. Retention removes a log only with its backup."""
 ANNOTATE_WAIT_S = 60.0
@@ -314,6 +316,7 @@ async def _in_repository(
     options: BackupOptions,
 ) -> Target:
     (type, vmid, at), catalog = subject, await kind.catalog(create=True)
+    catalog = catalog.until(time.time() + MAX_AHEAD_S)
     previous = catalog.newest(vmid)
     return _Repository(
         options=options,

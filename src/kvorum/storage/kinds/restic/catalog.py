@@ -66,6 +66,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Kvorum 0.5 sets this before it forgets the data. The backup is listed as long as its data exists."""
     identity: str | None = None
     """The identity of the backup's VM (``storage.identities``)."""
+    suspects: tuple[str, ...] | None = None
+    """``Verification.damaged`` of removed backups, with which this one may share its data."""
 
     @property
     def tag(self) -> str:
@@ -124,6 +126,10 @@ class Catalog:
         ids = (id for each in gone for id in (each.snapshot.id, *each.records) if id not in needed)
         return replace(self, backups=left, garbage=(*self.garbage, *dict.fromkeys(ids)))
 
+    def until(self, time: float) -> Catalog:
+        """Returns the catalog without the backups that are dated after a Unix time."""
+        return replace(self, backups=tuple(b for b in self.backups if b.snapshot.time.timestamp() <= time))
+
     def replaced(self, known: Collection[str]) -> list[str]:
         """Returns the snapshots for which a repair has written new ones. ``known`` are older repairs."""
         new = [each for each in self.backups if each.is_repaired and each.snapshot.id not in known]
@@ -138,7 +144,8 @@ class Catalog:
     def damage(self, vmid: int) -> list[str]:
         """Returns ``Verification.damaged`` of what has turned up since a guest's newest backup began."""
         own = [each for each in self.backups if each.vmid == vmid]
-        return [
+        inherited = (own[-1].state.suspects or ()) if own else ()
+        return [*inherited] + [
             found.damaged
             for each in own
             if (found := each.state.verification) is not None and found.damaged is not None

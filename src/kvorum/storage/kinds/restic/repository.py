@@ -175,8 +175,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             return RepositoryLocked(f"{prefix} is locked by another restic; try again when that has ended")
         if "index is not complete" in text:
             return DataMissing(
-                f"{prefix} frees no space while it has backups whose data is lost; delete those that fail "
-                "'pvesm test-backup', or wait until they expire"
+                f"{prefix} frees no space while it has backups whose data is lost; run 'pvesm repair "
+                f"{self.storage}', and if this goes on, delete those that fail 'pvesm test-backup'"
             )
         if "unable to start the sftp session" in cause:
             return ResticError(

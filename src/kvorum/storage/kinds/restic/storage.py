@@ -26,7 +26,7 @@ from kvorum.storage.kinds.restic import own_password
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
 from kvorum.storage.kinds.restic.reader import CatalogReader
-from kvorum.storage.kinds.restic.repair import can_salvage
+from kvorum.storage.kinds.restic.repair import can_salvage, rebuild_index, was_repaired
 from kvorum.storage.kinds.restic.repository import (
     LOCK_RETRY_S,
     LOCK_WAIT_S,
@@ -289,8 +289,12 @@ class ResticStorage(BackupStorage[Snapshot]):
             raise self._protected(volume)
         if self.keeps_all:
             raise StorageError(f"storage '{self.id}' is append-only; remove '{volume}' on its server")
+        left, damage = catalog.without([backup.snapshot.id]), catalog.damage(backup.vmid)
+        if (base := left.newest(backup.vmid)) and {*damage} - {*left.damage(backup.vmid)}:
+            with contextlib.suppress(StorageError):  # a full storage must allow the removal
+                await self._add_record(_change_record(base, suspects=tuple(damage)), LOCK_WAIT_S)
         try:
-            await self.forget(catalog.without([backup.snapshot.id]).garbage)
+            await self.forget(left.garbage)
         except RepositoryLocked:
             await self._postponed.change(add=[backup.snapshot.id])
         return True
@@ -335,13 +339,19 @@ class ResticStorage(BackupStorage[Snapshot]):
                 await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
             with contextlib.suppress(OSError):
                 await durable.in_thread(durable.remove, self._needs_pruning)
+                await durable.in_thread(durable.remove, was_repaired(self.repository))
         except RepositoryLocked:
             log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
 
     async def _give_up_lost_data(self, log: Callable[[str], None]) -> bool:
-        """Rewrite the backups that lack data as damaged ones. Returns whether this restic can do that."""
-        if not await can_salvage(self.repository):
+        """Rewrite the backups that lack data as damaged ones. Returns whether it has done so.
+
+        This needs a repair before, because until then the administrator may still bring the data back.
+        """
+        mark = was_repaired(self.repository)
+        if not (await asyncio.to_thread(mark.exists) and await can_salvage(self.repository)):
             return False
+        await self.run_with_watchdog(rebuild_index(self.repository, log))
         before = {each.snapshot.id for each in (await self.catalog()).backups if each.is_repaired}
         await self.run_with_watchdog(self.repository.follow("repair", "snapshots", log=log))
         catalog = await self.catalog()
