@@ -626,7 +626,7 @@ class Operations(User):
             try:
                 await self._do("POST /nodes/{node}/{type}/{vmid}/status/start", node=node)
             except KvorumError as error:  # a start takes only the newest replica, if that is complete
-                assert "To use " in str(error), error
+                assert "without its present" in str(error), error
                 await self._do("POST /kvorum/copies/{vmid}/recover", options)
         self._release_lacking(replica)
 
