@@ -35,6 +35,7 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/copies/{vmid}/power": "an ordinary shutdown or start, which is killed",
     "POST /kvorum/nodes/{node}/root-mail": "one rename changes the aliases",
     "POST /nodes/{node}/apt/update": "apt replaces each list atomically",
+    "POST /kvorum/nodes/{node}/storage/{storage}/repair": "restic can be interrupted at any time",
     "POST /kvorum/nodes/{node}/updates": "it outlives the daemon: tests/soak/package/test_updates.py",
     "POST /nodes/{node}/storage/{storage}/upload": "recorded first: tests/system/storage/test_half_made.py",
     "POST /nodes/{node}/storage/{storage}/download-url": "works like the upload",
