@@ -330,8 +330,8 @@ def _missing_copies(
         needed = 2 if place.storage == first.storage else 1
         if sum(each.storage == place.storage for each in recent) >= needed:
             continue
-        # After a failover, the first place is the one that is out of reach.
-        place = first if needed == 2 and first in stock.silent else place
+        # The first place may be the one that lacks it. After a failover, it is out of reach.
+        place = first if needed == 2 and (first in stock.silent or place in recent) else place
         silence = stock.silent.get(place, None if place in stock.listed_at else Silence.UNUSABLE)
         found = Statement(Code.BACKUP_SECOND_OFFLINE, Level.GAP, None, place.storage, place.node or None)
         if silence is None:
@@ -459,8 +459,11 @@ def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:
 
 
 def _test(entries: Sequence[Entry]) -> Statement | None:
-    if (last := max(entries, key=lambda entry: entry.tested, default=None)) is None:
+    if not entries:
         return None
+    # Damage in a place that has got no backup since says nothing about the newer ones elsewhere.
+    results = (e for e in entries if not (e.damaged and max(e.tested, e.tested_backup) < entries[0].time))
+    last = max(results, key=lambda entry: entry.tested, default=entries[0])
     copies = [entry for entry in entries if entry.tested_backup == entries[0].time]
     if failed := [entry.tested for entry in copies if not entry.passed]:
         # A second copy has the same bytes, so it counts only after it has passed a later test.

@@ -22,6 +22,7 @@ from kvorum.protection.setup.budget import Room
 from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage, Surveyed
 from kvorum.protection.setup.model import Backup, Choices, GuestPlan
 from kvorum.protection.setup.plan import plan
+from kvorum.protection.setup.storages import backup_storage
 from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
 
@@ -265,3 +266,8 @@ def test_the_callers_rules_win_and_older_nodes_get_no_option_that_they_lack() ->
     assert histories([guest()], thins_points=False) == [("", ["no-history-yet"])]
     (step,) = planned(guest(jobs=[TO_N2]), prune_points="keep-daily=7").replica.steps
     assert (step.kind, step.settings) == ("replicate", {"target": "n2"})
+
+
+def test_a_new_job_does_not_write_to_the_place_off_site() -> None:
+    away = Storage("away", True, deduplicates=True, is_offsite=True)
+    assert backup_storage(replace(guest(), storages=[away, LOCAL]), CLUSTER, Choices()) is LOCAL

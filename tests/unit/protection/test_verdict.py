@@ -375,6 +375,21 @@ def test_each_further_place_needs_a_sound_and_recent_copy(
     assert (found.level is Level.FINE) == (not fault)
 
 
+@pytest.mark.parametrize(("has", "lacks"), [("n1", "n2"), ("n2", "n1")])
+def test_the_node_that_lacks_the_backup_is_named(has: str, lacks: str) -> None:
+    job, record = (
+        NIGHTLY._replace(storage="local", second_node="n2"),
+        BackupState(1, LAST, 0, LAST, "local", "n1"),
+    )
+    fault = verdict(stock({f"{has}/local": [BACKUP]}), jobs=[job], record=record).backup[1]
+    assert (fault.code, fault.node) == (Code.BACKUP_COPY_MISSING, lacks)
+
+
+def test_old_damage_in_a_place_that_gets_no_more_backups_is_no_failed_test() -> None:
+    damaged = older(3, tested=LAST - DAY, tested_backup=LAST - 3 * DAY, damaged=True)
+    assert verdict(stock({"n2/nas": [BACKUP], "n1/local": [damaged]})).test.code is Code.TEST_NONE
+
+
 def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
     found = verdict(stock({"n1/local": [BACKUP], "n2/local": [older(0, unreadable=True)]}))
     assert found.backup[1].code is Code.BACKUP_BESIDE_DISK

@@ -37,7 +37,8 @@ async def repair_repository(ctx: Context, p: RepairParameters) -> Work:
     if not isinstance(kind, ResticStorage):
         raise ParameterError({"storage": f"'{p.storage}' is no restic repository; back its guests up again"})
     if kind.keeps_all:
-        raise ParameterError({"storage": f"'{p.storage}' is append-only; repair it on its server"})
+        advice = "on its server, run 'restic check --read-data', and follow the advice about index and packs"
+        raise ParameterError({"storage": f"'{p.storage}' is append-only; {advice}"})
 
     async def run(log: TaskLog) -> None:
         log.line(result(await kind.run_with_watchdog(repair(kind.repository, log.line))))

@@ -6,6 +6,7 @@ This module uses blocking I/O. restic checks the hash of all data that it return
 from __future__ import annotations
 
 import contextlib
+import socket
 import errno
 import os
 import tempfile
@@ -90,8 +91,10 @@ class MountedBackup(PiecedBackup):
 
     def damage_error(self, path: str, cause: str) -> DamagedArchive:
         """Returns the error to raise if a file of the backup is unreadable or has the wrong content."""
+        node = socket.gethostname().partition(".")[0]
+        where = f" on node '{node}'" if self._snapshot.repository.directory else ""
         error = DamagedArchive(
-            f"can't read '{path}' of '{self._snapshot}': {cause}; to repair the repository, run: "
+            f"can't read '{path}' of '{self._snapshot}': {cause}; to repair the repository, run{where}: "
             f"pvesm repair {self._snapshot.storage}"
         )
         error.piece = path

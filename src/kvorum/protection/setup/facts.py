@@ -41,6 +41,8 @@ class Storage:
     """The directory storage in which a restic storage has that repository."""
     is_new: bool = False
     """Whether the plan has yet to add it."""
+    is_offsite: bool = False
+    """Whether it is append-only, or a job's place off site. Backups should get there only as copies."""
 
     @property
     def listed_as(self) -> str:

@@ -47,6 +47,7 @@ from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import snapshot_format
 from kvorum.storage import StorageEntry, Storages, statistics
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.kinds.restic.storage import APPEND_ONLY
 from kvorum.storage.model import StorageStatus
 from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
@@ -292,11 +293,13 @@ class _Reader:
     def _backup_storages(self, node: str) -> list[Storage]:
         silent = {each.storage for each in self._published.get(node, ()) if not each.available}
         nodes = sorted(self._ctx.store.membership.nodes)
+        offsite = {job.options.get("offsite-storage") for job in backup_jobs(self._ctx.store).values()}
         return [
             Storage(
                 entry.id, entry.shared, issubclass(entry.kind, BackupStorage), entry.id not in silent,
                 tuple(filter(entry.available_on, nodes)), base=self._base_of(entry),
                 repository=_repository_in(entry), only_nodes=",".join(sorted(entry.nodes)),
+                is_offsite=entry.id in offsite or (entry.type == "restic" and entry.flag(APPEND_ONLY)),
             )
             for entry in self._taking_backups(node)
             if is_visible(self._ctx, entry.id)

@@ -29,12 +29,13 @@ def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -
 def ranked(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[Storage]:
     """Returns the storages for the guest's backups. The further one is from the disks, the better."""
 
-    def rank(storage: Storage) -> tuple[bool, bool, bool, bool, bool, bool, str]:
+    def rank(storage: Storage) -> tuple[bool | str, ...]:
         is_forbidden = not cluster.may(f"/storage/{storage.id}", "Datastore.AllocateSpace")
         stays_full = choices.is_incremental and isinstance(incremental_in(guest, cluster, storage), Caution)
         return (
             is_forbidden,
             not storage.answers,
+            storage.is_offsite,
             not storage.is_shared,
             stays_full,
             has_disks(guest, storage),

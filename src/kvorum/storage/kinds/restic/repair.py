@@ -26,7 +26,8 @@ async def repair(repository: Repository, log: Callable[[str], None]) -> str:
     packs: set[str] = set()
 
     def look(line: str) -> None:
-        log(line)
+        if "--forget" not in line:  # that advice would drop data which the next backup can send again
+            log(line)
         packs.update(_DAMAGED_PACK.findall(line))
 
     await asyncio.to_thread(repository.remove_stale_locks)
