@@ -114,5 +114,9 @@ FILES = (
         remove_node=_remove_node,
     ),
     *map(ClusterFile, (*PASSWORD_FILES, *keyring.FILES, OWN_CONF, CLUSTER_CONF, postponed.FILE)),
-    ClusterFile(pins.FILE, rename_node=lambda text, old, new: text.replace(f'/{old}"', f'/{new}"')),
+    ClusterFile(
+        pins.FILE,
+        rename_node=lambda text, old, new: text.replace(f'/{old}"', f'/{new}"'),
+        remove_node=lambda text, node: pins.without_node(text, node.name),
+    ),
 )

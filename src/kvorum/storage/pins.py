@@ -48,6 +48,12 @@ async def note_one(store: Store, entry: StorageEntry, volid: str, *, is_pinned: 
     await _change(store, entry, lambda keys: keys | {key} if is_pinned else keys - {key})
 
 
+def without_node(text: str, node: str) -> str:
+    """Returns the file's text without the places of a node."""
+    left = {place: keys for place, keys in _decode(text.encode()).items() if not place.endswith(f"/{node}")}
+    return msgspec.json.encode(left, order="sorted").decode()
+
+
 async def _change(store: Store, entry: StorageEntry, changed: Callable[[set[str]], set[str]]) -> None:
     def change(edit: Edit) -> None:
         file, place = edit.original(FILE), _place(entry, store.node)

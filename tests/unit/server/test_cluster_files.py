@@ -37,6 +37,7 @@ EXAMPLES = {
     "acknowledged-problems.json": '{"a:1":{"user":"u","time":1,"entries":[{"severity":"error","vmid":100},'
     '{"severity":"error","node":"n2","about":"n1"}]}}',
     "backup-state.json": '{"100":{"since":1,"good":2},"200":{"since":1,"good":2}}',
+    "backup-pins.json": '{"local/n1":["qemu-300-20260301-020000"]}',
     "replication.cfg": f"{NOTE}local: 100-0\n\tsource n1\n\ttarget n2\n\n"
     "local: 200-0\n\tsource n2\n\ttarget n1\n",
     "ha/failover/{vmid}": '{"vmid":100,"job":"100-0","source":"n2","target":"n1"}',
@@ -78,7 +79,7 @@ NAME_NOBODY = """
 authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg identities/{vmid} job-runs.json
 pve-root-ca.pem pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key
 priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
-priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid}
+priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid} backup-removals.json
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw

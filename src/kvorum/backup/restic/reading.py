@@ -6,9 +6,9 @@ This module uses blocking I/O. restic checks the hash of all data that it return
 from __future__ import annotations
 
 import contextlib
-import socket
 import errno
 import os
+import socket
 import tempfile
 import time
 from collections.abc import Iterator
