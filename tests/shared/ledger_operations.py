@@ -544,8 +544,12 @@ class Operations(User):
         """Release what a switch to a copy gives up: the snapshots, if the copy is said to lack some.
 
         A promoted replica also drops the disks that its guest no longer has, as the next run would have.
-        The restore points in the old disks are out of reach until these disks are a replica again.
+        The restore points in the old disks are out of reach until these disks are a replica again. A template
+        has no snapshots, so its replica's earlier points end.
         """
+        if self._seen.config.get("template"):
+            own = (e for e in self._entries("copy") if e["kind"] == "restore-point")
+            self._release_states(e for e in own if e["copy"]["node"] == copy["node"])
         self._release_states(
             e for e in self._seen.entries if e["kind"] == "restore-point" and "snapshot" in e
         )

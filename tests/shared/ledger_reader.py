@@ -96,7 +96,7 @@ class Reader:
                 path = f"/nodes/{seen.node}/{self._type}/{vmid}/config"
                 seen.config = await self._api.get(path, current=True) if seen.node else {}
             unseen = [e for e in seen.entries if "snapshot" not in e and _node_of(e) in self._api.away]
-            seen.entries = [*(await self._api.get(f"/kvorum/guests/{vmid}/timeline"))["entries"], *unseen]
+            seen.entries = [*await self._entries(vmid), *unseen]
             for entry in seen.entries:
                 found |= await self._holdings_of(vmid, entry)
         listed = {_key(vmid, entry) for vmid, seen in self.guests.items() for entry in seen.entries}
@@ -106,6 +106,15 @@ class Reader:
         except (FileNotFoundError, subprocess.CalledProcessError) as error:
             raise Unavailable(f"a listed volume can't be read: {error}") from None
         return found | self._holdings_in_volumes(found)
+
+    async def _entries(self, vmid: int) -> list[Row]:
+        """Returns a guest's timeline. A node that is on, but too busy to answer, is asked again."""
+        for _ in range(10):
+            timeline = await self._api.get(f"/kvorum/guests/{vmid}/timeline")
+            silent = {each.get("node") for each in timeline["unseen"] if each["reason"] == "silent"}
+            if silent <= self._api.away:
+                return timeline["entries"]
+        raise Unavailable(f"the timeline of {vmid} lacks {timeline['unseen']}")
 
     async def audit(self, vmids: Collection[int], most: int | None = None) -> None:
         """Read those states of some guests again that were read longest ago. Raises ``Stuck``."""

@@ -50,8 +50,9 @@ async def note_one(store: Store, entry: StorageEntry, volid: str, *, is_pinned: 
 
 def without_node(text: str, node: str) -> str:
     """Returns the file's text without the places of a node."""
-    left = {place: keys for place, keys in _decode(text.encode()).items() if not place.endswith(f"/{node}")}
-    return msgspec.json.encode(left, order="sorted").decode()
+    before = _decode(text.encode(errors="replace"))
+    left = {place: keys for place, keys in before.items() if not place.endswith(f"/{node}")}
+    return text if left == before else msgspec.json.encode(left, order="sorted").decode()
 
 
 async def _change(store: Store, entry: StorageEntry, changed: Callable[[set[str]], set[str]]) -> None:

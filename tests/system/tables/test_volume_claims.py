@@ -280,8 +280,7 @@ COMMANDS: dict[str, list[Command]] = {
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 SAMPLED = () if SOAK else (move_volume, migrate_container, restore_over_container)
 """These slow commands meet only every fifth claim."""
-ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py", "backup/vzdump/targets.py"}
-ONLY_BACKUPS |= {"backup/methods/twins.py", "backup/twins/copier.py"}
+ONLY_BACKUPS = {"backup/places/pruner.py", "backup/vzdump/targets.py", "backup/methods/twins.py"}
 ONLY_TEMPLATES = {"operations/container/methods/templates.py"}
 """This module refuses every disk, and has a test of its own."""
 ONLY_NEW = {"operations/migration/preparation.py"}

@@ -139,6 +139,8 @@ class Promoter:
                 replica, job, log, is_in_sync=bool(record.session), has_tpm=TPM in copy.disks
             )
             after = with_points(judge, after, replica, points, expires=job is not None)
+        elif replica is not None and (lost := ", ".join(each.id for each in replica.points[:-1])):
+            log.warn(f"the restore points with the ids {lost} are lost, because a template has no snapshots")
         record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
