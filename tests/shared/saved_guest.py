@@ -31,11 +31,14 @@ class News:
         self.failed: list[int] = []
         self.jobs: list[tuple[list[Result], str]] = []
 
-    async def record_success(self, vmid: int, began: float, storage: str, disks: object) -> None:
+    async def record_success(self, vmid: int, began: float, options: object, disks: object) -> None:
         self.good.append(vmid)
 
-    async def record_failure(self, vmids: list[int]) -> None:
+    async def record_failure(self, vmids: list[int], job: str = "") -> None:
         self.failed += vmids
+
+    def has_failed(self, vmid: int, job: str) -> bool:
+        return vmid in self.failed
 
     async def notify_ended(
         self, recipients: object, results: list[Result], command: str, reason: str, scope: object

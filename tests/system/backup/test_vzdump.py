@@ -336,7 +336,8 @@ async def test_older_backups_are_pruned_once_the_new_one_is_complete(
     assert len(new) == 1 and Path(f"{new[0]}.notes").read_text() == "web01 (100)\non n1"
     assert old[0].exists() and not old[1].exists() and not old[2].exists()
     assert not old[2].with_suffix(".log").exists()
-    assert "INFO: pruned 2 backup(s) not covered by keep-retention policy" in saved.log.lines
+    pruned = "INFO: pruned 1 backup(s) not covered by keep-retention policy"
+    assert saved.log.lines.count(pruned) == 2, "after a failure, the retention also applies beforehand"
 
 
 async def test_a_hook_script_runs_in_every_phase_and_can_abort_the_job(saved: Saved) -> None:

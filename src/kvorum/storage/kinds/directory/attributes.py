@@ -56,7 +56,8 @@ def read(path: Path, content: str, stat: os.stat_result) -> Attributes:
 def _cut_off(path: Path, size: int) -> str:
     """Returns a sentence if a backup's file is empty, or shorter than when it was written."""
     with contextlib.suppress(OSError, ValueError):
-        if size < (written := int(_start_of(size_path(path)))):
+        written, _, name = _start_of(size_path(path)).strip().partition(" ")
+        if name == path.name and size < int(written):  # a backup that was compressed by hand has another name
             return f"the file is cut off: it has {size} of {written} bytes"
     return "" if size else "the file is empty"
 
@@ -155,14 +156,14 @@ def origin_path(path: Path) -> Path:
 
 
 def size_path(path: Path) -> Path:
-    """Returns the file that has the size with which a backup was written. Its ending hides it too."""
-    return path.with_name(f"{path.name}.size.notes")
+    """Returns the file that has a backup's first size and name. A pattern such as ``*.vma*`` misses it."""
+    return path.with_name(f"{path.name.partition('.')[0]}.size.notes")
 
 
 def note_size(path: Path) -> None:
     """Record the size of a new backup. Without that record, only an empty file is known to be cut off."""
     with contextlib.suppress(OSError):
-        size_path(path).write_text(f"{path.stat().st_size}\n")
+        size_path(path).write_text(f"{path.stat().st_size} {path.name}\n")
 
 
 def origins(paths: dict[str, Path]) -> dict[str, str]:
