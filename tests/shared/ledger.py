@@ -85,12 +85,19 @@ class Ledger:
         newer = [name for name in others - {point.name} if self._births[point.vmid, name] >= birth]
         return len(newer) >= retention[point.job]
 
+    def _was_first_run(self, gone: Holding) -> bool:
+        """Returns whether a volume was seen only once, while it got a copy of a disk's present data."""
+        is_new = gone.kind == "volume" and self._births[gone.vmid, gone.name] == self._steps - 1
+        return is_new and any(each.kind == "disk" and each.mark == gone.mark for each in self.holdings)
+
     def _heirs(self, gone: Holding, holders: list[Holding]) -> set[Holding]:
         """Returns the holdings that must now keep a mark, which has lost a place."""
         kept = [each for each in holders if each not in self._released]
         heirs = [each for each in kept if each not in self.holdings] or kept
         if any(each.kind == "disk" for each in heirs):
             return set()  # only the user takes a mark out of a guest's disk
+        if self._was_first_run(gone) and all(each.kind == "restore-point" for each in heirs):
+            return set()
         if same := {each for each in heirs if each.kind == gone.kind and each.job == gone.job}:
             return same if gone in self._owed or not gone.job else set()  # the same retention covers them
         for kinds in (("snapshot", "backup"), ("last-state",), ("volume",), ("restore-point",)):
