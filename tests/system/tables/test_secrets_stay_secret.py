@@ -74,6 +74,8 @@ EXEMPT = {
     "/nodes/{node}/certificates": {"key"},
     "/nodes/{node}/lxc": {"password", "ssh-public-keys"},
     "/nodes/{node}/qemu/{vmid}/agent": {"password"},
+    # These go to POST /storage as they are.
+    "/kvorum/cluster/offsite": {"password", "server-password"},
     # test_acme.py has a CA and a DNS provider for these.
     "/cluster/acme/account": {"eab-hmac-key"},
     # These are used once and not stored. Their methods need Corosync.
