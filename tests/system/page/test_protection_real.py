@@ -121,7 +121,7 @@ def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(
     root.route("**/kvorum/cluster/protect", slowly, times=1)
     visit(root, "102")
     choose("Protect…")
-    expect(dialog).to_contain_text("With 11 kept, the backups need up to 12", timeout=LONG_MS)
+    expect(dialog).to_contain_text("With 14 kept, the backups need about 15", timeout=LONG_MS)
     dialog.get_by_label("Target").select_option("n1")
     press(root, "Protect")
     backing_up = dialog.get_by_role("listitem").filter(has_text="Back up to shared")
