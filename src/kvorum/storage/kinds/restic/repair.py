@@ -86,7 +86,7 @@ def _is_intact(repository: Path, pack: str) -> bool:
 
 async def can_salvage(repository: Repository) -> bool:
     """Returns whether restic has the command ``repair packs``, which came with version 0.17."""
-    found = re.search(r"(\d+)\.(\d+)", await asyncio.to_thread(repository.run, "version"))
+    found = re.search(r"restic (\d+)\.(\d+)", await asyncio.to_thread(repository.run, "version"))
     return found is not None and (int(found[1]), int(found[2])) >= (0, 17)
 
 
