@@ -16,6 +16,7 @@ from restic_repository import PASSWORD, create_repository, lock, needs_restic
 from saved_guest import MIB, Saved
 from skips import needs_qemu
 
+from kvorum.backup.damage import noting_damage
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.worker import client
@@ -183,7 +184,7 @@ async def test_an_interrupted_backup_is_not_listed_and_the_next_one_has_its_chan
     await vault.check(*await vault.save())
 
 
-async def test_damage_in_the_repository_fails_the_backup_before_anything_is_pruned(vault):
+async def test_known_damage_in_the_repository_fails_the_backup_before_anything_is_pruned(vault):
     # Store one piece beforehand, so that the repository's files contain nothing else.
     text = os.urandom(2 * MIB).hex()
     vault.kind.repository.run("backup", "--stdin", stdin=text)
@@ -194,12 +195,14 @@ async def test_damage_in_the_repository_fails_the_backup_before_anything_is_prun
     for pack in damaged:
         pack.chmod(0o600)
         pack.write_bytes(bytes(pack.stat().st_size))
+    with pytest.raises(BackupError, match="pvesm repair"):
+        async with noting_damage(vault.node.storages, VolumeId.parse(first[0].volid)):  # as the API does
+            await vault.check(*first)
+    assert not vault.node.manager.registry.exists(vault.spare)
     with pytest.raises(BackupError):
         await vault.save(**{"prune-backups": "keep-last=1"})
-    assert "can't read 'drive-scsi1/0/2'" in vault.log.text and await vault.volumes() == [first[0]]
-    with pytest.raises(BackupError, match="restic check --read-data"):
-        await vault.check(*first)
-    assert not vault.node.manager.registry.exists(vault.spare)
+    assert "can't read 'drive-scsi1/0/2'" in vault.log.text
+    assert [each.volid for each in await vault.volumes()] == [first[0].volid]
     for pack in damaged:
         pack.unlink()
     vault.kind.repository.run("rebuild-index")
