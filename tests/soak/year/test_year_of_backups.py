@@ -200,8 +200,8 @@ class Year:
         place = (await self.guests[0].entries())[0]["places"][1]
         (file,) = self.cluster[place["node"]].root.glob(f"state/vz/dump/{Path(place['volid']).name}")
         os.truncate(file, file.stat().st_size // 2)
-        os.utime(file, (time.time(), time.time()))
         await self.guests[0].until_faults("backup-test-failed")
+        file.unlink()  # the kernel has dated the damage by the real clock, which is after all nights
         await self.night()
 
     async def damaged_pack(self) -> None:
