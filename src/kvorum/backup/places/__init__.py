@@ -1,6 +1,6 @@
 """Treats the copies of a backup as one backup with its places. All pruning goes through this package.
 
-    await pruner.after_run(vmid, identity, options, log)    # the places of a job
+    await pruner.prune_guest((type, vmid, identity), options, log)    # the places of a job
 
 ``model`` says which copies are one backup, ``retention`` decides, and ``pruner`` reaches the places.
 """
