@@ -76,12 +76,19 @@ class Remedies:
         try:
             rows = await self.type(f"pvesr copies {vmid}")
             command = rng.choice([command for command in named if command.startswith(_RECOVER)] or [_RECOVER])
-            await self._recover(guest, command, [row for row in rows if "copy" in row])
+            try:
+                await self._recover(guest, command, rows)
+            except KvorumError:
+                rows, id = await self.type(f"pvesr copies {vmid}"), command.split()[3:4]
+                if not id or any(id[0] in (row.get("copy"), row.get("job")) for row in rows):
+                    raise
+                # A run that had begun before the message has replaced the restore point.
+                await self._recover(guest, _RECOVER, rows)
         except KvorumError as error:
             raise Stuck(f"the remedy for VM {vmid} does not work: {error}; it was: {message}") from None
 
     async def _recover(self, guest: Guest, command: str, rows: list[Row]) -> None:
-        words = command.split()[2:]
+        words, rows = command.split()[2:], [row for row in rows if "copy" in row]
         if len(words) < 2:  # the message leaves the choice to the reader
             dated = [row for row in rows if row["time"] or row.get("primary")]
             complete = [row for row in dated if {*guest.keys} <= {*row["disks"].split()}]
