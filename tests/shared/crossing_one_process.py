@@ -42,6 +42,8 @@ class OneProcess(Site):
 
     def __init__(self, cluster: ThreeNodes, disks: Disks, log: Sequence[logging.LogRecord]) -> None:
         self._cluster, self._disks, self._log = cluster, disks, log
+        self._without_power: list[logging.LogRecord] = []
+        """The errors of disks that had lost their power. A real node would have done nothing more."""
         self.shared = self.shared_on_nodes = cluster.root / "shared"
         self.shared.mkdir(exist_ok=True)
         self.disk_options = disk_options(cluster.facts)
@@ -78,7 +80,8 @@ class OneProcess(Site):
         return "\n".join(map(_FORMAT.format, self._log[-150:]))
 
     def crashes(self) -> list[str]:
-        return [_FORMAT.format(record) for record in self._log if record.exc_info]
+        records = (record for record in self._log if record.exc_info)
+        return [_FORMAT.format(record) for record in records if record not in self._without_power]
 
     async def cut(self, machine: str) -> None:
         node, disks = self._cluster[machine], self._disks.get(machine)
@@ -87,7 +90,13 @@ class OneProcess(Site):
             return
         node.halt()
         disks.lose_power()
-        await node.close()
+        before = len(self._log)
+        await node.close()  # its cancelled requests and tasks still clean up
+        self._without_power += [
+            record
+            for record in self._log[before:]
+            if record.exc_info and isinstance(record.exc_info[1], OSError)
+        ]
         disks.remount()
 
     async def fail_system_disk(self, node: str) -> None:

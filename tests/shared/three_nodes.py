@@ -334,8 +334,7 @@ class Node(Peers):
         request = asyncio.create_task(handle())
         self._requests.add(request)
         request.add_done_callback(self._requests.discard)
-        # A node without power does nothing more, but here its cancelled requests still clean up.
-        request.add_done_callback(lambda done: _report_crash(done, is_dead=not self.store.alive))
+        request.add_done_callback(_report_crash)
         await asyncio.wait([request], timeout=timeout)
         if not request.done():
             raise DeadlineExceeded(f"node '{self.name}' did not answer '{verb} {path}' within {timeout:g} s")
@@ -352,11 +351,10 @@ class Node(Peers):
         return await self._cluster[node].answer(identity, verb, path, parameters, max(timeout, DEADLINE_S))
 
 
-def _report_crash(request: asyncio.Task[object], *, is_dead: bool) -> None:
+def _report_crash(request: asyncio.Task[object]) -> None:
     """Log a request's unexpected exception. An ordinary error is an answer, also if its caller has left."""
     error = None if request.cancelled() else request.exception()
-    is_expected = isinstance(error, KvorumError) or (is_dead and isinstance(error, OSError))
-    if error is not None and not is_expected:
+    if error is not None and not isinstance(error, KvorumError):
         log.error("a request has crashed", exc_info=error)
 
 
