@@ -230,7 +230,8 @@ def strays(
     - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
     - ``known`` contains the volumes that somebody claims, or that are listed as leftovers already.
     - ``local`` contains the storages that are not shared.
-    - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
+    - ``busy`` contains the guests that may use volumes that are not in their configurations yet. Those of
+      other nodes are skipped, because they may be arriving.
     - ``named`` contains the volumes that their guests have as drives, on whichever node.
 
     Such a volume may hold data that exists nowhere else, so the advice says how to use it again.
@@ -238,7 +239,7 @@ def strays(
     leftovers = []
     for volume in sorted(volumes, key=lambda item: item.volid):
         vmid, volid = volume.vmid, volume.volid
-        if not vmid or volid in known or vmid in busy:
+        if not vmid or volid in known or (vmid in busy and not guests.get(vmid)):
             continue
         if not (is_generated(id := VolumeId.parse(volid)) or _FORMER_REPLICA.fullmatch(suffix(id, vmid))):
             continue
@@ -252,6 +253,8 @@ def strays(
             remedy = f"another cluster may be using it; if none does, {rescue}"
         elif guests[vmid]:
             detail = "which does not name it"
+            if vmid in busy:
+                remedy = f"a task on the {type.noun} may be using it, so look again when that has ended"
         elif volid.partition(":")[0] in local and volid in named:
             leftovers.append(Leftover(kind=kind, vmid=vmid, volume=volid, why=about_copies(vmid, type)))
             continue

@@ -115,6 +115,15 @@ async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
         assert VolumeId.parse(str(volume)).name in {f"100/{name}" for name in world.images}
 
 
+@pytest.mark.parametrize("kind", [Kind.CONFIGURE, Kind.SNAPSHOT, Kind.CLEAN_UP])
+async def test_a_busy_guest_s_stray_volume_stays_in_the_list(world: World, kind: Kind) -> None:
+    stray = await world.volume(100, 2)
+    async with world.node.manager.gate.hold(Operation(kind, 100, Origin.USER)):
+        (leftover,) = await world.leftovers.find()
+    assert (leftover.kind, leftover.volume) == ("unnamed", stray)
+    assert "look again" in leftover.why and "rescan" not in leftover.why
+
+
 async def test_volumes_of_nonexistent_guests_are_removed_only_on_request(world: World) -> None:
     orphan, unnamed = await world.volume(103, 0), await world.volume(100, 2)
     assert await world.kinds() == [("unnamed", unnamed), ("orphan", orphan)]
