@@ -709,7 +709,7 @@ class Walk:
         """Destroy the guests and their listed copies. Every volume that remains must have been listed."""
         api, nodes = self._api, self._site.nodes
         self._note("checking for stray volumes")
-        for vmid in self._vmids:  # the list of leftovers skips running guests
+        for vmid in self._vmids:
             await api.run("POST", f"{await api.vm(vmid)}/status/stop")
             for name in await self._administrator.snapshots(vmid):
                 await api.run("POST", f"{await api.vm(vmid)}/snapshot/{name}/rollback")
@@ -718,13 +718,13 @@ class Walk:
 
         async def unfinished() -> list[str]:
             leftovers[:] = [(n, row) for n in nodes for row in await api.get(f"/kvorum/nodes/{n}/leftovers")]
+            self._note(f"  leftovers: {[(node, row['kind'], row['volume']) for node, row in leftovers]}")
             return [f"{node}: {row['why']}" for node, row in leftovers if row["kind"] in ("noted", "lock")]
 
         await api.until_none(unfinished)
-        for node, row in leftovers:
-            self._note(f"  {node} lists: {row['why']}")
         for node, vmid in {(node, row["vmid"]) for node, row in leftovers if row["kind"] == "last-state"}:
             await api.run("POST", f"/kvorum/nodes/{node}/leftovers", {"last-state": vmid})
+        await api.until_none(unfinished)  # an unused disk outlasts the last state that it has held
         set_aside, jobs = {(n, r["vmid"]) for n, r in leftovers if r["kind"] == "replica"}, await api.jobs()
         for guest in self._site.guests:
             for row in reversed(await self._administrator.copies(guest) if set_aside else []):
