@@ -373,8 +373,8 @@ async def test_restore_points_stay_apart_and_a_shared_disk_keeps_its_snapshot(cl
     await cluster.call("PUT", "/cluster/replication/100-0", {"points": 2})
     await cluster.run_replication(100)
     await guest.fail_over("n2")
-    points = tree.restore_points(cluster.config(100))
-    assert [point.parent for point in points.values()] == ["", next(iter(points))]
+    older, newer = sorted(tree.restore_points(cluster.config(100)).values(), key=lambda point: point.parent)
+    assert (older.parent, newer.parent) == ("", older.name)
     assert cluster.config(100).text("parent") == "replica-of-mine"
     await guest.roll_back("replica-of-mine")
     assert cluster.read(100, "scsi1") == 1
