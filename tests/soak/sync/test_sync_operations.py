@@ -47,6 +47,7 @@ async def test_a_trim_frees_space_on_both_nodes(world: World, monkeypatch: pytes
     for scheduled in (False, True):
         await request("write -P 7 8M 8M")
         await request("flush")
+        await world.assert_equal_disks()  # an overlay may have the write, which this merges into the image
         assert data_mib() == [8, 8]
         trimmed.clear()
         if scheduled:

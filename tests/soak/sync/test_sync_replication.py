@@ -35,9 +35,9 @@ async def test_the_guest_outlives_its_replica_and_a_failover_loses_no_write(worl
     # The guest is released only after the store's answer.
     with unanswered_store(cluster["n1"]) as attempts:
         world.signal_server(signal.SIGKILL)
-        await until(lambda: len(attempts) >= 3)
+        await until(lambda: len(attempts) >= 20)  # the witness may see the last completed write late
         held = world.witness.flushed
-        await until(lambda: len(attempts) >= 10)
+        await until(lambda: len(attempts) >= 40)
         assert (world.witness.flushed, world.session) == (held, first)
     second = await world.in_sync(after=first)
     log = await cluster.call("GET", f"/nodes/n1/replication/{JOB}/log")
