@@ -1,6 +1,8 @@
 """Follows the manual's recipe that starts the guests at a second place, from a chosen day."""
 
+import asyncio
 import shlex
+import time
 from pathlib import Path
 from typing import Any
 
@@ -45,11 +47,13 @@ async def test_the_guests_of_both_nodes_start_as_on_the_chosen_day(
         "prune-backups": "keep-last=1",
     }
     for day in (1, 2, 3):
+        began = time.monotonic()
         for vmid, node in GUESTS.items():
             await old.write(vmid, day)
             task = await old.run("POST", f"/nodes/{node}/vzdump", job)
             assert task.status == "OK", task.log
         await next_second(old)
+        await asyncio.sleep(time.monotonic() - began)  # the nodes of one run are closer in time than two runs
     values = {"/root/cluster.key": await old.call("POST", f"{PATH}/key")}
     search, *rest = (each.text for each in commands(ROOT / "docs/lost-cluster.md") if each.node == "far")
 
