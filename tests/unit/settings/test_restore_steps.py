@@ -343,17 +343,22 @@ async def test_a_key_file_survives_code_pages_and_no_break_spaces() -> None:
         assert keys.parse(saved).files[path] == secret
 
 
-async def test_the_key_is_found_in_a_file_that_a_mail_or_a_note_has_changed() -> None:
-    await (store := MemoryStore()).write("priv/storage/local.pw", f"{'p' * 43}=")
-    text = await edit_files(store, partial(keys.hand_out, config=StorageConfig.parse(LOCAL)), who="")
-    key = keys.parse(text).key
+def _as_mails_change_it(text):
     changed = [text.replace('"', quote) for quote in "“”„«"] + [text[:-9], textwrap.indent(text, "> ")]
-    changed += ["\r\n".join(textwrap.fill(each, n) for each in text.splitlines()) for n in (76, 30)]
-    for saved in changed:
+    return changed + ["\r\n".join(textwrap.fill(each, n) for each in text.splitlines()) for n in (76, 30)]
+
+
+@pytest.mark.parametrize("key", [f"{'k' * 43}=", f"ab-cd{'_' * 38}=", f"-{'ab-' * 14}="])
+async def test_the_key_is_found_in_a_file_that_a_mail_or_a_note_has_changed(key) -> None:
+    await (store := MemoryStore()).write("priv/storage/local.pw", f"{'p' * 43}=")
+    await store.write(keys.FILE, key)
+    text = await edit_files(store, partial(keys.hand_out, config=StorageConfig.parse(LOCAL)), who="")
+    for saved in _as_mails_change_it(text):
         file = keys.parse(saved)
         assert file.key == key and "pvesm add" in keys.warnings(saved, file)[0]
+    for saved in _as_mails_change_it(text.replace(key, key[6:20])):
         with pytest.raises(ParameterError, match="has no key"):  # the password only looks like one
-            keys.parse(saved.replace(key[20:], "").replace(key[:6], ""))
+            keys.parse(saved)
     for saved in (text, key, f"Our cluster:\n{key}\n-- \nAnn"):
         assert keys.parse(saved).key == key and not keys.warnings(saved, keys.parse(saved))
 
