@@ -14,12 +14,16 @@ from three_nodes import TaskFailed, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.replication.copies import clone
+from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records import failover
-from kvorum.storage import prune
+from kvorum.replication.transfer.target import Receiver
+from kvorum.storage import Storages, prune
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.roles.snapshots import Snapshots
 
 
 async def fail_over(cluster):
@@ -186,6 +190,98 @@ async def test_a_deleted_last_state_does_not_return_with_a_new_volume_of_its_nam
     await cluster.call("POST", "/nodes/n1/storage/local/content", disk)
     await (last_states := cluster["n1"].service(LastStates)).secure(100)
     assert await last_states.of(100) == []
+
+
+@pytest.mark.parametrize("end", ["deleted", "spare"])
+async def test_a_last_state_in_a_snapshot_stays_gone_while_its_failover_is_recorded(three_nodes, end):
+    cluster = three_nodes
+    cluster.patch.setattr(Failovers, "_forget", AsyncMock())  # as before the new node has tidied up
+    cluster.patch.setattr(LastStates, "is_spare", lambda *_: end == "spare")
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    await fail_over(cluster)
+    await cluster.run_replication(100)
+    if end == "deleted":
+        (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+        await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state["copy"]})
+    await copies(cluster, kind="last-state")
+    disk = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "1M"}  # as a second failover leaves it
+    await cluster.call("POST", "/nodes/n1/storage/local/content", disk)
+    await (last_states := cluster["n1"].service(LastStates)).secure(100)
+    assert failover.read(cluster.store, 100) and await last_states.of(100) == []
+
+
+@pytest.mark.parametrize("first", ["clone", "run"])
+async def test_a_last_state_is_cloned_during_the_first_run_back(three_nodes, first):
+    cluster, has_begun, may_go_on = three_nodes, asyncio.Event(), asyncio.Event()
+    await cluster.create(100, scsi0=LOCAL, scsi1=LOCAL, scsihw="virtio-scsi-pci", start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await fail_over(cluster)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    owner, name = (clone, "copy_volume") if first == "clone" else (LastStates, "_snapshot_and_rename")
+    step = getattr(owner, name)
+
+    async def slowly(*arguments):
+        has_begun.set()
+        await may_go_on.wait()
+        return await step(*arguments)
+
+    cluster.patch.setattr(owner, name, slowly)
+    if first == "clone":
+        cloning = asyncio.create_task(cloned(cluster, state["copy"]))
+        await has_begun.wait()
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 0})
+    if first == "clone":
+        with pytest.raises(TaskFailed, match="is being read; try again later"):
+            await cluster.run_replication(100)
+    else:
+        running = asyncio.create_task(cluster.run_replication(100))
+        await has_begun.wait()
+        copy_volume = clone.copy_volume
+
+        async def after_the_run(*arguments):
+            await running
+            return await copy_volume(*arguments)
+
+        cluster.patch.setattr(clone, "copy_volume", after_the_run)
+        cloning = asyncio.create_task(cloned(cluster, state["copy"]))
+        await until(lambda: cluster["n1"].service(Receiver).replicas.is_held("100-0"))
+    may_go_on.set()
+    assert await cloning == 8
+    await cluster.run_replication(100)
+
+
+async def test_a_last_state_that_is_deleted_during_the_first_run_back_leaves_no_snapshot(three_nodes):
+    cluster, is_renaming, is_deleting = three_nodes, asyncio.Event(), asyncio.Event()
+    rename, delete = LastStates._snapshot_and_rename, LastStates.delete
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await fail_over(cluster)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+
+    async def rename_late(*arguments):
+        is_renaming.set()
+        await is_deleting.wait()
+        await rename(*arguments)
+
+    async def tell_and_delete(*arguments):
+        is_deleting.set()
+        await delete(*arguments)
+
+    cluster.patch.setattr(LastStates, "_snapshot_and_rename", rename_late)
+    cluster.patch.setattr(LastStates, "delete", tell_and_delete)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 0})
+    await cluster.call("POST", "/nodes/n2/replication/100-0/schedule_now")
+    await is_renaming.wait()
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state["copy"]})
+    (disk,) = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "images"})
+    storage = cluster["n1"].service(Storages).of(volume := VolumeId.parse(disk["volid"]))
+    assert state["copy"] not in await Snapshots.of(storage).snapshots(volume)
 
 
 async def test_a_run_that_is_asked_for_after_a_move_makes_a_lasting_point(three_nodes):

@@ -18,6 +18,7 @@ import asyncio
 import contextlib
 import itertools
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
 import msgspec
@@ -89,6 +90,8 @@ class LastStates(Keeper):
         self._indexes = receiver.replicas.indexes
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
+        self._renaming: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
+        """Is held while a conversion takes snapshots of a VM's old disks and renames them."""
         self.changed = Signal()
 
     async def all(self) -> list[LastState]:
@@ -99,6 +102,11 @@ class LastStates(Keeper):
     async def of(self, vmid: int) -> list[LastState]:
         """Returns a VM's last states on this node."""
         return list((await asyncio.to_thread(self._indexes.of, vmid)).records.last_states)
+
+    async def until_renamed(self, vmid: int) -> None:
+        """Wait while a run renames a VM's old disks. No run begins that while the caller holds their copy."""
+        async with self._renaming[vmid]:
+            pass
 
     async def with_vanished(self, vmid: int) -> list[tuple[LastState, set[str]]]:
         """Returns a VM's last states on this node, each with its deleted volumes."""
@@ -152,6 +160,9 @@ class LastStates(Keeper):
         store, vmid = self._manager.store, record.vmid
         if record.job in self._conversions or await self._recorded(record) is not None:
             return
+        # Its last state may have been deleted while the caller waited for the replica.
+        present = (each for each in failover.of(store, vmid) if each.source == record.source)
+        record = next((each for each in present if each.last_state == record.last_state), record)
         file = self._manager.registry.find_file(vmid)
         is_primary = primary.node_of(store, vmid) in ("", store.node)
         in_use = names_in(file.text) if file is not None and is_primary else frozenset()
@@ -260,6 +271,7 @@ class LastStates(Keeper):
             if state.snapshot == snapshot and state.volumes:
                 unused = {key: name for key, name in state.unchanged_volumes.items() if key not in keys}
                 rest = msgspec.structs.replace(state, unchanged_volumes=unused, reason="")
+                await self._forget_old_disks(state, state.unchanged_volumes.keys() - unused.keys())
                 await self._write(rest)
             elif state.snapshot == snapshot:
                 await self._forget(state)
@@ -411,25 +423,27 @@ class LastStates(Keeper):
         failover. Such a disk stays unchanged, and is only listed in the VM's ``LastState``.
         """
         replicas, job = self._receiver.replicas, request.job
-        await replicas.remove(job)  # an earlier attempt may have left an incomplete replica
         replica = Replica(
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
-        sizes = {disk.key: disk.size for disk in request.disks}
-        await self._manager.starter.tracker.begin_anew(record.vmid)
-        await self._receiver.renames.finish(record.vmid)
-        aside = await self._moved_aside(record)
-        reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
-        to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
-        if await self._recorded(record) is None and (left := await self._old_disks(record)):
-            await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
-        state, volumes = await self._recorded(record), dict[str, str]()
-        points = state.points if state is not None else ()
+        sizes, volumes = {disk.key: disk.size for disk in request.disks}, dict[str, str]()
+        async with self._renaming[record.vmid]:
+            await replicas.remove(job)  # of an earlier attempt; this fails while a last state is being read
+            await self._manager.starter.tracker.begin_anew(record.vmid)
+            await self._receiver.renames.finish(record.vmid)
+            aside = await self._moved_aside(record)
+            reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
+            to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
+            if await self._recorded(record) is None and (left := await self._old_disks(record)):
+                await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
+            state = await self._recorded(record)
+            points = state.points if state is not None else ()
+            for key, old, new in reusable:
+                if key in to_snapshot:
+                    await self._snapshot_and_rename(record, key, old, new)
+                    volumes[key] = str(new)
         for key, old, new in reusable:
-            if key in to_snapshot:
-                await self._snapshot_and_rename(record, key, old, new)
-                volumes[key] = str(new)
-            else:
+            if key not in to_snapshot:
                 history = await self._copyable(old, sizes[key], [p for p in points if key in p.disks])
                 volumes[key] = await self._copy(old, new, sizes[key], history, replica, volumes)
         if volumes:
@@ -644,14 +658,15 @@ class LastStates(Keeper):
             replicas = await asyncio.to_thread(self._receiver.replicas.all)
             for job in sorted({state.job, *(each.job for each in replicas if each.vmid == state.vmid)}):
                 await locks.enter_async_context(self._receiver.exclusive(job))
+            # The first run back may have moved the last state into snapshots meanwhile.
+            state = next((each for each in await self.of(state.vmid) if each.id == state.id), state)
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
                 await self._remove(state, log)
-                await self._forget_old_disks(state)
                 await self._forget(state)
 
-    async def _forget_old_disks(self, state: LastState) -> None:
-        """Keep a failover's entry from taking a new volume with a deleted disk's name for that disk."""
-        store, keys = self._manager.store, state.unchanged_volumes.keys()
+    async def _forget_old_disks(self, state: LastState, keys: Collection[str]) -> None:
+        """Keep a failover's entry from taking a later volume with an old disk's name for that disk."""
+        store = self._manager.store
         await primary.update(
             store, state.vmid, lambda record: record.without_old_disks(store.node, state.snapshot, keys)
         )
@@ -707,6 +722,7 @@ class LastStates(Keeper):
         await self._edit(state.vmid, lambda index: index.with_last_state(state))
 
     async def _forget(self, state: LastState) -> None:
+        await self._forget_old_disks(state, {*state.volumes, *state.unchanged_volumes})
         await self._edit(state.vmid, lambda index: index.without_last_state(state.id))
 
     async def _edit(self, vmid: int, change: Callable[[Index], Index]) -> None:

@@ -47,6 +47,7 @@ from kvorum.replication.copies import clone, rights
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failed_primary import FailedPrimaries
 from kvorum.replication.copies.inventory import Inventory
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.listing import rows_of
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.row import CopyRow
@@ -286,8 +287,12 @@ async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     async def work(log: TaskLog) -> None:
         storages, unfinished = ctx.service(Storages), ctx.service(Unfinished)
         with replicas.holding(copy.job, copy.id):
+            source = original
+            if copy.kind == "last-state":  # the first run back may have renamed its volumes
+                await ctx.service(LastStates).until_renamed(vmid)
+                source = await ctx.service(Recoveries).original(vmid, copy.id)
             await clone.clone_copy(
-                manager, storages, unfinished, original, newid, as_itself=as_itself,
+                manager, storages, unfinished, source, newid, as_itself=as_itself,
                 identity=copy.identity if as_itself else "", who=who, log=log,
             )  # fmt: skip
         if request.pool:

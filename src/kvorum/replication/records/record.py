@@ -371,7 +371,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, failovers=tuple(replace(each, untidy=False) for each in self.failovers))
 
     def without_old_disks(self, node: str, last_state: str, keys: Collection[str]) -> Record:
-        """Returns the record after ``node`` has deleted these disks, which a failover had left there."""
+        """Returns the record after ``node`` has given up these disks, which a failover had left there."""
 
         def changed(failover: Failover) -> Failover:
             if (failover.source, failover.last_state) != (node, last_state):
