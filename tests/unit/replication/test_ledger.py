@@ -62,6 +62,12 @@ def test_what_stands_in_for_a_lost_disk_must_stay():
     assert not findings([DISK], [LEFT], [SPARE], SPARE, [])
 
 
+def test_a_point_for_an_undo_that_has_moved_into_its_guest_stands_in_for_itself():
+    undo, moved = point(1, "undo", job=""), point(1, "undo", node="")
+    assert not findings([undo], [moved, LEFT], moved, [LEFT], [])
+    assert findings([undo], [moved, LEFT], [point(2, "new")])
+
+
 def test_the_old_disks_may_go_if_the_guest_has_taken_their_marks_along():
     moved = Holding(1, "disk", 100, "local:disk-0", "n2")
     assert not findings([DISK], [moved, SPARE], moved, [SPARE], [])
