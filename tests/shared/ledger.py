@@ -106,10 +106,10 @@ class Ledger:
             return set()  # only the user takes a mark out of a guest's disk
         if self._was_first_run(gone) and all(each.kind == "restore-point" for each in heirs):
             return set()
-        if not gone.job and (moved := {e for e in heirs if (e.kind, e.name) == (gone.kind, gone.name)}):
-            return moved
-        if same := {each for each in heirs if each.kind == gone.kind and each.job == gone.job}:
-            return same if gone in self._owed or not gone.job else set()  # the same retention covers them
+        alike = [each for each in heirs if each.kind == gone.kind]
+        moved = {each for each in alike if each.name == gone.name and each.kind == "restore-point"}
+        if same := moved or {each for each in alike if each.job == gone.job}:
+            return same if gone in self._owed or not gone.job else set()  # a retention still covers them
         for kinds in (("snapshot", "backup"), ("last-state",), ("volume",), ("restore-point",)):
             if best := {each for each in heirs if each.kind in kinds}:
                 return best

@@ -68,6 +68,12 @@ def test_a_point_for_an_undo_that_has_moved_into_its_guest_stands_in_for_itself(
     assert findings([undo], [moved, LEFT], [point(2, "new")])
 
 
+def test_a_point_that_has_moved_to_another_job_expires_by_that_job():
+    before, after = point(1, "old", job="100-1", node=""), point(1, "old")
+    assert not findings([before], [after], [point(2, "new")])
+    assert findings([before], [after], [])
+
+
 def test_the_old_disks_may_go_if_the_guest_has_taken_their_marks_along():
     moved = Holding(1, "disk", 100, "local:disk-0", "n2")
     assert not findings([DISK], [moved, SPARE], moved, [SPARE], [])
