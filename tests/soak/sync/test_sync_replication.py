@@ -184,8 +184,10 @@ async def test_a_failover_takes_no_restore_point_for_a_replica_that_has_lost_its
     cluster = world.cluster
     await world.start()
     await cluster.manage(100)
-    await cluster["n1"].kill()
-    await cluster["n2"].service(Receiver).replicas.set_session(JOB, "")
+    receiver = cluster["n2"].service(Receiver)
+    async with receiver.locks[JOB]:  # so that no seal saves the writes first
+        await cluster["n1"].kill()
+        await receiver.replicas.set_session(JOB, "")
     await world.ha_waits()
     assert not cluster.runs_on(100)
 
