@@ -38,6 +38,7 @@ from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage import Source
 from kvorum.vm.synchronous import graph
 from kvorum.vm.synchronous.graph import Graph, Phase, State
+from kvorum.vm.synchronous.probe import Probe
 from kvorum.vm.synchronous.server import ReplicaServer
 
 MIB = 1 << 20
@@ -368,6 +369,29 @@ async def test_a_release_finishes_a_join_or_a_release_that_was_cut_after_any_com
             break
     await pair.join()
     await pair.assert_equal()
+
+
+async def test_a_probe_that_connects_just_before_a_pause_does_not_hang_qemu(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pair.start()
+    server, connect, pauses = await pair.join(), asyncio.open_unix_connection, []
+
+    async def slowly(*arguments: Any, **options: Any) -> Any:
+        streams = await connect(*arguments, **options)
+        server.process.signal(signal.SIGSTOP)  # the pause then waits for the guest's write
+        await asyncio.sleep(0.5)
+        pauses.append(asyncio.create_task(pair.guest.monitor.execute("stop")))
+        await asyncio.sleep(0.5)
+        asyncio.get_running_loop().call_later(0.5, server.process.signal, signal.SIGCONT)
+        return streams
+
+    monkeypatch.setattr(asyncio, "open_unix_connection", slowly)
+    path = pair.node.manager.starter.files.path(100, nbd_server.SOCKET)
+    with contextlib.closing(Probe(path, nodes.Part.LINK + "virtio1")) as probe:
+        await probe.check()
+        await pauses[0]
+    await pair.graph.release(orderly=True)
 
 
 async def test_points_in_time_work_in_sync_and_survive_a_release(pair: Pair) -> None:

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import socket
 import struct
 from pathlib import Path
 
@@ -19,9 +20,12 @@ from kvorum.core.background import start_task
 
 _OPTION_MAGIC, _EXPORT_NAME = 0x49484156454F5054, 1
 _FIXED_WITHOUT_ZEROES = 3
+_ANSWER_BYTES = 18 + 10
+"""The greeting, and the export's size and flags."""
 _REQUEST_MAGIC = 0x25609513
 _READ, _FLUSH = 0, 3
 _SECTOR_BYTES = 512
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _closing: set[asyncio.Task[None]] = set()
 
 
@@ -31,15 +35,19 @@ class Probe:
     def __init__(self, path: Path, export: str) -> None:
         self._path = path
         self._export = export.encode()
-        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._streams: asyncio.Task[_Streams] | None = None
 
     async def check(self) -> None:
         """Read a sector of the replica, and flush it. Has no deadline.
 
         Raises ``OSError`` if a request fails, and ``ConnectionError`` if QEMU has ended the export.
         """
+        is_first = self._streams is None
+        self._streams = self._streams or self._connect()
         try:
-            reader, writer = self._streams or await self._connect()
+            reader, writer = await asyncio.shield(self._streams)  # only ``close`` may end the connection
+            if is_first:
+                await reader.readexactly(_ANSWER_BYTES)
             for command, length in ((_READ, _SECTOR_BYTES), (_FLUSH, 0)):
                 writer.write(struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, command, 0, 0, length))
                 _, code, _ = struct.unpack(">IIQ", await reader.readexactly(16))
@@ -56,17 +64,24 @@ class Probe:
         virtio disk does that whenever the guest pauses, and a failed replica pauses the guest.
         """
         if self._streams is not None:
-            start_task(_close_at_end(*self._streams), keep_in=_closing, name="end of a probe")
+            start_task(_close_at_end(self._streams), keep_in=_closing, name="end of a probe")
 
-    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        reader, writer = self._streams = await asyncio.open_unix_connection(self._path)
-        await reader.readexactly(18)
+    def _connect(self) -> asyncio.Task[_Streams]:
+        """Send the whole handshake at once, without waiting for QEMU's greeting.
+
+        If a handshake ends while QEMU 10 drains the disk, as for a pause, its main loop hangs until the
+        client leaves. QEMU accepts no client during a drain, and ends a waiting handshake as it accepts.
+        """
         option = struct.pack(">IQII", _FIXED_WITHOUT_ZEROES, _OPTION_MAGIC, _EXPORT_NAME, len(self._export))
-        writer.write(option + self._export)
-        await reader.readexactly(10)
-        return reader, writer
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.setblocking(False)
+            connection.connect(str(self._path))
+            connection.send(option + self._export)
+            return asyncio.create_task(asyncio.open_unix_connection(sock=connection.dup()))
 
 
-async def _close_at_end(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.closing(writer), contextlib.suppress(OSError):
-        await reader.read()
+async def _close_at_end(streams: asyncio.Task[_Streams]) -> None:
+    with contextlib.suppress(OSError):
+        reader, writer = await streams
+        with contextlib.closing(writer):
+            await reader.read()
