@@ -285,7 +285,7 @@ def lost_copies(
             later = [
                 e for e in after if e["node"] == node and e["origin"] in origins and e["time"] >= row["time"]
             ]
-            is_extra = row.get("note") == "kept until the next run" or row.get("remark") == "ahead"
+            is_extra = "kept until the next run" in row.get("note", "") or row.get("remark") == "ahead"
             kept_for = 1 if is_extra else guest.points
             is_used = row["origin"] == "job" and (row["job"] in released or node in hosts)
             newer = sum(e["job"] == row["job"] for e in later)

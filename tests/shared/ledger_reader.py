@@ -79,8 +79,6 @@ class Reader:
         self._states: dict[tuple[int, str, str], tuple[str, dict[int, str]]] = {}
         """Each state's listing, and the disk of each of its marks. The state read longest ago is first."""
         self._jobs: dict[str, str] = {}
-        self._names: set[str] = set()
-        """The states that were ever listed."""
         self._extras: set[str] = set()
         """The restore points that go with the next run. Another remark may hide that later."""
         self.clones = 0
@@ -170,16 +168,13 @@ class Reader:
         if entry["kind"] == "disks" or "clone" not in entry["actions"]:  # such disks count as volumes
             return set()
         _, name, node = key
-        # A run that ends just before a restore leaves a point whose remark hides whether it is extra.
-        may_be_extra = copy.get("remark") == "outdated" and name not in self._names
-        self._names.add(name)
         if self._states.get(key, ("",))[0] != _listing(entry):
             await self._read_state(vmid, entry)
         if has_job := copy.get("origin") in ("job", "former-job"):  # a new job takes a former one's over
             self._jobs[name] = copy["job"]
         is_covered = has_job or "snapshot" in entry
         job = self._jobs.get(name, "") if is_covered and copy.get("remark") != "undo" else ""
-        if copy.get("remark") == "extra" or may_be_extra:
+        if "kept until the next run" in copy.get("note", ""):
             self._extras.add(name)
         is_expendable = name in self._extras or copy.get("remark") == "spare"
         holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable)

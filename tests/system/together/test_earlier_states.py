@@ -306,6 +306,18 @@ async def test_a_run_that_is_asked_for_after_a_move_makes_a_lasting_point(three_
     assert asked_for["point"] in [row["point"] for row in rows]
 
 
+async def test_an_outdated_point_still_says_that_it_goes_with_the_next_run(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    await cluster["n1"].service(Runner).run("100-0", print, extra=True)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi0": LOCAL})
+    rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n2"]
+    found = [(row.get("remark"), row.get("note", "").endswith("kept until the next run")) for row in rows]
+    assert found == [("outdated", True), ("outdated", False)]
+
+
 async def test_points_outlast_a_power_cut_before_the_clean_up_after_a_move(three_nodes):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL, start=1)

@@ -15,6 +15,8 @@ from kvorum.replication.records import carried, primary
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import ASIDE
 
+_UNTIL_NEXT_RUN = "kept until the next run"
+
 
 async def rows_of(ctx: Context, vmid: int, *, with_primary: bool) -> list[CopyRow]:
     """Returns the copies, the newest first, then the primary, then the nodes that don't answer."""
@@ -66,7 +68,8 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif copy.undoes_rollback:
         row |= {"remark": "undo", "note": "the disks before going back; kept for a day"}
     elif copy.is_outdated:
-        row |= {"remark": "outdated", "note": "from before a failover, a restore or a change of disks"}
+        end = f"; {_UNTIL_NEXT_RUN}" if copy.is_extra and origin == "job" else ""
+        row |= {"remark": "outdated", "note": f"from before a failover, a restore or a change of disks{end}"}
     elif origin in ("former-job", "set-aside"):
         row |= {"remark": "neglected", "note": "no job updates or deletes it"}
     elif copy.session:
@@ -75,7 +78,7 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     elif copy.is_ahead:
         row |= {"remark": "ahead", "note": "was in sync; it is unknown how long after this time"}
     elif copy.is_extra:
-        row |= {"remark": "extra", "note": "kept until the next run"}
+        row |= {"remark": "extra", "note": _UNTIL_NEXT_RUN}
     if copy.size:
         row["size"] = copy.size
     if origin != "primary" and risk(survey, copy):
