@@ -179,6 +179,8 @@ class Reader:
         is_expendable = name in self._extras or copy.get("remark") == "spare"
         holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable)
         marks = self._states[key][1] if key in self._states else {}
+        if not marks and entry["kind"] == "restore-point":  # a point of blank disks displaces older ones too
+            return {replace(holding, is_expendable=True)}
         return {replace(holding, mark=mark, key=disk) for mark, disk in marks.items()}
 
     async def _read_state(self, vmid: int, entry: Row) -> None:
