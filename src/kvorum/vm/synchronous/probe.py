@@ -71,6 +71,7 @@ class Probe:
 
         If a handshake ends while QEMU 10 drains the disk, as for a pause, its main loop hangs until the
         client leaves. QEMU accepts no client during a drain, and ends a waiting handshake as it accepts.
+        A short gap remains, because QEMU may accept between the connect and the send.
         """
         option = struct.pack(">IQII", _FIXED_WITHOUT_ZEROES, _OPTION_MAGIC, _EXPORT_NAME, len(self._export))
         with socket.socket(socket.AF_UNIX) as connection:
