@@ -1,3 +1,3 @@
 """Kvorum: Debian servers become one virtualization cluster."""
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"

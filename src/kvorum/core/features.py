@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 NODE_RECORD_KEY = "node"
 """The key under which a node publishes its status, version and features in the store."""
-OLDEST_PEER = "0.5"
+OLDEST_PEER = "0.6"
 """The oldest release beside which HA, migration and replication work. That is the previous release.
 
 Beside an older one, only the store, quorum, the page and running guests must work. ``NodeVersions.too_old``
