@@ -34,7 +34,7 @@ DEB := dist/kvorum_$(VERSION)_amd64.deb
 ISO := $(DEB:.deb=.iso)
 SOURCES := $(shell find src -name '*.py' -o -name '*.json' -o -path 'src/*.bash')
 PACKAGING := $(shell find packaging -type f -not -path '*/__pycache__/*')
-MANUAL := README.md CONTRIBUTING.md $(shell find docs -name '*.md')
+MANUAL := README.md CHANGELOG.md CONTRIBUTING.md $(shell find docs -name '*.md')
 UI := $(shell find ui -name node_modules -prune -o -type f -print)
 PAGE := src/kvorum/server/page/index.html src/kvorum/server/manual/index.html
 RELEASED := $(shell awk '/^[0-9]/ { print "build/released/kvorum_" $$1 "_amd64.deb" }' packaging/releases)

@@ -127,7 +127,8 @@ def add_files(content: Path, version: str) -> None:
     entry = (HERE / "debian/changelog.in").read_text().replace("@VERSION@", version)
     packed(documents / "changelog.gz", entry)
     # The manual and the pages that it links to.
-    for page in (REPOSITORY / "README.md", REPOSITORY / "CONTRIBUTING.md", *REPOSITORY.glob("docs/**/*.md")):
+    linked = (REPOSITORY / name for name in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md"))
+    for page in (*linked, *REPOSITORY.glob("docs/**/*.md")):
         put(documents / page.relative_to(REPOSITORY), page.read_text())
 
 

@@ -24,6 +24,8 @@ HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parent
 DOCS = REPOSITORY / "docs"
 GERMAN = DOCS / "de"
+CHANGELOG = REPOSITORY / "CHANGELOG.md"
+CHANGELOG_PLACE = DOCS / "changelog.md"
 OUTPUT = REPOSITORY / "src/kvorum/server/manual"
 DOWNLOADS = [REPOSITORY / "src/kvorum/moving/before_move.py"]
 """The files outside docs/ that an administrator needs. A link to any other such file becomes plain text."""
@@ -82,8 +84,9 @@ def built_name(file: Path) -> Path:
 
 def all_pages() -> dict[Path, Path]:
     """Returns the source of each page. A page's place is its path as if it were a file in docs/."""
-    untranslated = {GERMAN / file.name: file for file in DOCS.glob("*.md")}
-    return untranslated | {file: file for file in DOCS.rglob("*.md")}
+    pages = {CHANGELOG_PLACE: CHANGELOG} | {file: file for file in DOCS.rglob("*.md")}
+    untranslated = {GERMAN / place.name: source for place, source in pages.items() if place.parent == DOCS}
+    return untranslated | pages
 
 
 class Page:
@@ -115,7 +118,7 @@ class Page:
             index=self._href(built_name((GERMAN if self._is_german else DOCS) / "README.md")),
             manual=WORDS[language]["manual"],
             other_language=self._other_language(),
-            note=UNTRANSLATED if self._place != self._source else "",
+            note=UNTRANSLATED if self._is_german and not self._is_translation else "",
             # The keyboard must be able to scroll what is wider than the screen.
             body=re.sub(r"<(table|pre)>", r'<\1 tabindex="0">', body),
             contents=self._contents(WORDS[language]["contents"]),
@@ -152,6 +155,8 @@ class Page:
         if target in DOWNLOADS:
             token.attrs |= {attribute: self._href(Path(f"{target.name}.txt")), "download": target.name}
             return True
+        if target == CHANGELOG:
+            target = CHANGELOG_PLACE
         if not target.is_relative_to(DOCS):
             return False
         if self._is_german and target.parent == DOCS and target.name != "README.md":
@@ -164,7 +169,7 @@ class Page:
         return os.path.relpath(name, built_name(self._place).parent)
 
     def _other_language(self) -> str:
-        if self._pages.get(self._counterpart) != self._counterpart:
+        if self._pages.get(self._counterpart) != self._counterpart and self._counterpart != CHANGELOG_PLACE:
             return ""
         language, name = ("en", "English") if self._is_german else ("de", "Deutsch")
         return f'<a lang="{language}" href="{self._href(built_name(self._counterpart))}">{name}</a>'

@@ -17,6 +17,8 @@ PAGES = sorted(
     path for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")) if ROOT / "docs/api" not in path.parents
 )
 """All pages except the generated ones in docs/api."""
+CURRENT_PAGES = [page for page in PAGES if page.name != "CHANGELOG.md"]
+"""The pages that describe today's product. The changelog also names commands and words that have gone."""
 TRANSLATED = sorted((ROOT / "docs" / "de").rglob("*.md"))
 """The German pages, with the same commands as the English ones."""
 

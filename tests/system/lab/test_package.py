@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
 import re
@@ -92,6 +93,12 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
     assert commands - {path.name for path in completions.iterdir()} == {"pvereport", "pveversion"}
     for path in completions.iterdir():
         assert f" {path.name}" in path.read_text().splitlines()[-1]
+
+
+def test_debians_changelog_points_to_ours(content: Path) -> None:
+    entry = gzip.decompress((content / "usr/share/doc/kvorum/changelog.gz").read_bytes()).decode()
+    (named,) = re.findall(r"See /(\S+)\.", entry)
+    assert (content / named).read_text().startswith("# Changelog")
 
 
 def test_everything_bundled_has_its_licence_text(content: Path) -> None:

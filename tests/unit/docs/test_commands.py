@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 import pytest
-from manual import PAGES, ROOT, Shown, commands, simple_commands
+from manual import CURRENT_PAGES, ROOT, Shown, commands, simple_commands
 
 from kvorum.cli import pvesh
 from kvorum.cli.arguments import parse, parse_options
@@ -17,7 +17,7 @@ from kvorum.cli.table import Table
 TABLE = Table.load()
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", CURRENT_PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_a_pages_commands_exist_with_their_options(page: Path) -> None:
     assert [
         f"{command_line}: {error}" for command_line in commands(page) if (error := refusal(command_line))

@@ -69,6 +69,14 @@ def test_german_readers_get_the_translation_or_else_the_original(built: Path) ->
     assert "Deutsch" not in (built / "backup.html").read_text()
 
 
+def test_the_changelog_is_a_page_of_the_manual(built: Path) -> None:
+    for folder in (built, built / "de"):
+        assert 'href="changelog.html#' in (folder / "upgrade.html").read_text()
+        assert 'href="upgrade.html"' in (folder / "changelog.html").read_text()
+    assert "nur auf Englisch" not in (built / "changelog.html").read_text()
+    assert '<a lang="en" href="../changelog.html">' in (built / "de/changelog.html").read_text()
+
+
 def test_the_script_for_the_move_can_be_downloaded(built: Path) -> None:
     assert 'href="before_move.py.txt" download="before_move.py"' in (built / "move.html").read_text()
     assert (built / "before_move.py.txt").read_text().startswith("#!/usr/bin/env python3")

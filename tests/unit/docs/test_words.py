@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
-from manual import PAGES, ROOT
+from manual import CURRENT_PAGES, ROOT
 
 _RETIRED = re.compile(
     r"\b(?:restore points?|last states?|(?:kept|second) cop(?:y|ies)|from (?:a|the|this|that|another) copy"
@@ -18,7 +18,7 @@ _CODE = re.compile(r"^( *)```.*?^\1```$|`[^`]+`", re.M | re.S)
 """Matches what a page quotes from commands and the API, which keep their released names."""
 _COMMENT = re.compile(r"/\*.*?\*/|^ *//.*?$", re.M | re.S)
 _FOLLOW_THE_CODE = (ROOT / "CONTRIBUTING.md", ROOT / "docs/reference/commands.md")
-MANUAL = [page for page in PAGES if page not in _FOLLOW_THE_CODE and page.parent.name != "design"]
+MANUAL = [page for page in CURRENT_PAGES if page not in _FOLLOW_THE_CODE and page.parent.name != "design"]
 DICTIONARIES = [file for file in (ROOT / "ui/src/i18n").glob("*.ts") if not file.name.endswith(".test.ts")]
 
 

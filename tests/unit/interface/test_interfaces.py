@@ -1,7 +1,7 @@
-"""Tests that all methods and commands of released versions still exist, so that programs keep working.
+"""Tests that each method and command of the last release still exists, unless the changelog names it.
 
-``released-VERSION.json.xz`` lists a release's API methods with parameters and results, and its commands with
-their arguments. At a release, ``python tests/unit/interface/test_interfaces.py VERSION`` writes the new list.
+``released-VERSION.json.xz`` lists that release's API methods with parameters and results, and its commands
+with their arguments. At a release, ``python tests/unit/interface/test_interfaces.py VERSION`` replaces it.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from __future__ import annotations
 import copy
 import json
 import lzma
+import re
 import sys
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +22,9 @@ from kvorum import __version__
 from kvorum.core.features import OLDEST_PEER, version_key
 
 HERE = Path(__file__).parent
-SOURCE = HERE.parents[2] / "src" / "kvorum"
-RELEASED = sorted(HERE.glob("released-*.json.xz"))
+REPOSITORY = HERE.parents[2]
+SOURCE = REPOSITORY / "src" / "kvorum"
+RELEASED = HERE / f"released-{OLDEST_PEER}.0.json.xz"
 VERBS = ("get", "put", "post", "delete")
 DEPTH = 3
 """The number of levels of nested result fields that are listed."""
@@ -92,61 +95,108 @@ def fields(schema: dict[str, Any], prefix: str = "", depth: int = 0) -> dict[str
     return types
 
 
-def missing(old: Interfaces, new: Interfaces) -> Iterator[str]:
-    """Yields one line for each part of ``old`` that is missing in ``new``."""
+@dataclass(frozen=True)
+class Loss:
+    """Something that a program may have used, and that has gone."""
+
+    subject: str
+    """The method, such as ``GET /nodes``, or the command."""
+    problem: str
+    name: str = ""
+    """The parameter, value or field, if the method itself has stayed."""
+
+
+def missing(old: Interfaces, new: Interfaces) -> Iterator[Loss]:
+    """Yields each part of ``old`` that is missing in ``new``."""
     for name, method in old["methods"].items():
         if name in new["methods"]:
-            yield from (f"{name}: {problem}" for problem in missing_in_method(method, new["methods"][name]))
+            yield from missing_in_method(name, method, new["methods"][name])
         else:
-            yield f"{name}: gone"
+            yield Loss(name, "gone")
     for tool, subcommands in old["commands"].items():
         for name, arguments in subcommands.items():
             now = new["commands"].get(tool, {}).get(name)
             if now is None:
-                yield f"{tool} {name}: gone"
+                yield Loss(f"{tool} {name}", "gone")
             elif now[: len(arguments)] != arguments:
-                yield f"{tool} {name}: its arguments were {arguments} and are {now}"
+                yield Loss(f"{tool} {name}", f"its arguments were {arguments} and are {now}")
     for tool, aliases in old["aliases"].items():
         available = new["aliases"].get(tool, {}).keys() | new["commands"].get(tool, {}).keys()
-        yield from (f"{tool} {alias}: alias gone" for alias in aliases if alias not in available)
+        yield from (Loss(f"{tool} {alias}", "alias gone") for alias in aliases if alias not in available)
 
 
-def missing_in_method(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
-    """Like ``missing``, for one method."""
-    for name, old_parameter in old["parameters"].items():
+def missing_in_method(method: str, old: dict[str, Any], new: dict[str, Any]) -> Iterator[Loss]:
+    """Like ``missing``, for one method. A field that has gone stands for the fields inside it."""
+    for name, before in old["parameters"].items():
         now = new["parameters"].get(name)
         if now is None:
-            yield f"parameter '{name}' is gone"
-        elif (
-            old_parameter["values"]
-            and now["values"]
-            and (gone := set(old_parameter["values"]) - set(now["values"]))
-        ):
-            yield f"parameter '{name}' no longer takes {sorted(gone)}"
-        elif now["required"] and not old_parameter["required"]:
-            yield f"parameter '{name}' is required now"
+            yield Loss(method, "parameter gone", name)
+        elif before["values"] and now["values"]:
+            gone = [value for value in before["values"] if value not in now["values"]]
+            yield from (Loss(method, f"no longer a value of '{name}'", str(value)) for value in gone)
     for name, now in new["parameters"].items():
-        if now["required"] and name not in old["parameters"]:
-            yield f"the new parameter '{name}' is required"
-    yield from (f"the result lacks '{name}'" for name in old["result"] if name not in new["result"])
+        if now["required"] and not old["parameters"].get(name, {}).get("required"):
+            yield Loss(method, "parameter required now", name)
+    lost = [name for name in old["result"] if name not in new["result"]]
+    for name in lost:
+        if not name.startswith(tuple(f"{outer}." for outer in lost)):
+            yield Loss(method, f"the result lacks '{name}'", name.rpartition(".")[2])
 
 
-def read(path: Path) -> Interfaces:
-    """Returns the interfaces of a release, from its file ``released-VERSION.json.xz``."""
-    listed: Interfaces = json.loads(lzma.decompress(path.read_bytes()))
+def unnamed(old: Interfaces, new: Interfaces, changelog: str) -> list[Loss]:
+    """Returns the losses that the changelog's section for the present version does not name in code spans.
+
+    A method is named by its path, and a command with its program. A parameter, value or field that
+    the API still has elsewhere counts only in an item that also names the method.
+    """
+    section = changelog.partition(f"\n## {__version__}\n")[2].partition("\n## ")[0]
+    items = [re.findall(r"`([^`]+)`", item) for item in re.split(r"\n(?=- |\d+\. |\||\n)", section)]
+    in_use = names_in(new)
+
+    def is_named(loss: Loss, spans: list[str]) -> bool:
+        has_subject = any(names_subject(span, loss.subject) for span in spans)
+        if not loss.name:
+            return has_subject
+        has_name = any(loss.name in re.split(r"[\s:=]+", span.removeprefix("--")) for span in spans)
+        return has_name and (has_subject or loss.name not in in_use)
+
+    return [loss for loss in missing(old, new) if not any(is_named(loss, spans) for spans in items)]
+
+
+def names_subject(span: str, subject: str) -> bool:
+    """Returns whether a code span is this command or method. ``VMID`` in a path is the same as ``{vmid}``."""
+    words, wanted = (re.sub(r"/(\{[^}]+\}|[A-Z]+\b)", "/*", text).split() for text in (span, subject))
+    is_method = wanted[0].lower() in VERBS
+    return words[: len(wanted)] == wanted or (is_method and words == wanted[1:])
+
+
+def names_in(interfaces: Interfaces) -> set[str]:
+    """Returns the names of all parameters, values and fields."""
+    names: set[str] = set()
+    for method in interfaces["methods"].values():
+        names.update(name.rpartition(".")[2] for name in method["result"])
+        for name, parameter in method["parameters"].items():
+            names.update([name, *map(str, parameter["values"] or ())])
+    return names
+
+
+def released() -> Interfaces:
+    """Returns the interfaces of the last release."""
+    listed: Interfaces = json.loads(lzma.decompress(RELEASED.read_bytes()))
     return listed
 
 
-@pytest.mark.parametrize("released", RELEASED, ids=lambda path: path.name.removesuffix(".json.xz"))
-def test_all_methods_and_commands_of_a_release_are_still_there(released: Path) -> None:
-    assert list(missing(read(released), current_interfaces())) == []
+def test_the_changelog_names_all_that_has_gone_since_the_last_release() -> None:
+    changelog = (REPOSITORY / "CHANGELOG.md").read_text()
+    assert re.findall(r"(?m)^## (.*)", changelog)[0] == __version__
+    assert unnamed(released(), current_interfaces(), changelog) == []
 
 
-def test_the_previous_release_has_a_list_and_no_list_is_empty() -> None:
+def test_only_the_previous_release_has_a_list() -> None:
     major, minor, *_ = version_key(__version__)
     assert minor == 0 or version_key(OLDEST_PEER) == (major, minor - 1)
-    assert HERE / f"released-{OLDEST_PEER}.0.json.xz" in RELEASED
-    assert all(len(read(path)["methods"]) > 300 and read(path)["commands"]["qm"] for path in RELEASED)
+    assert list(HERE.glob("released-*")) == [RELEASED]
+    assert len(released()["methods"]) > 300 and released()["commands"]["qm"]
 
 
 def drop_method(interfaces: Interfaces) -> None:
@@ -195,10 +245,46 @@ def drop_alias(interfaces: Interfaces) -> None:
     ids=lambda change: change.__name__,
 )  # fmt: skip
 def test_each_kind_of_loss_is_named_once(change: Callable[[Interfaces], None]) -> None:
-    released = read(RELEASED[0])
-    changed = copy.deepcopy(released)
+    changed = released()
     change(changed)
-    assert len(list(missing(released, changed))) == 1
+    assert len(list(missing(released(), changed))) == 1
+
+
+def drop_unique_field(interfaces: Interfaces) -> None:
+    for method in interfaces["methods"].values():
+        method["result"].pop("data.repoid", None)
+
+
+def drop_method_with_variables(interfaces: Interfaces) -> None:
+    del interfaces["methods"]["GET /nodes/{node}/qemu/{vmid}/pending"]
+
+
+@pytest.mark.parametrize(
+    ("change", "text", "is_enough"),
+    [
+        (drop_method, "`GET /nodes` has gone.", True),
+        (drop_method, "`/nodes` has gone.", True),
+        (drop_method, "Use `GET /nodes/NODE` or `POST /nodes`, not /nodes.", False),
+        (drop_method, "Nothing.\n\n## 0.0.1\n\n`GET /nodes` has gone.", False),
+        (drop_method_with_variables, "`/nodes/NODE/qemu/{vmid}/pending` has gone.", True),
+        (drop_command, "- Replace `qm\n  start VMID`.", True),
+        (drop_command, "Use `qm start-all` or `pct start`, and not `start`.", False),
+        (drop_parameter, "- `GET /cluster/resources` no longer takes\n  `type`.", True),
+        (drop_parameter, "- `type` has gone.\n- `GET /cluster/resources` is quicker.", False),
+        (drop_parameter, "- `GET /cluster/resources` has another type of `ostype`.", False),
+        (drop_value, "| `/cluster/resources` | `--type vm` |", True),
+        (drop_value, "| `/cluster/resources` | `type` |", False),
+        (drop_unique_field, "`repoid` has gone.", True),
+        (drop_unique_field, "The repoid has gone.", False),
+    ],
+)
+def test_only_a_precise_name_excuses_a_loss(
+    change: Callable[[Interfaces], None], text: str, is_enough: bool
+) -> None:
+    changed = released()
+    change(changed)
+    changelog = f"# Changelog\n\n## {__version__}\n\n{text}\n"
+    assert (unnamed(released(), changed, changelog) == []) == is_enough
 
 
 def test_additions_are_not_reported_as_losses() -> None:
@@ -213,4 +299,5 @@ def test_additions_are_not_reported_as_losses() -> None:
 
 if __name__ == "__main__":
     listed = json.dumps(current_interfaces(), separators=(",", ":"), sort_keys=True).encode()
+    RELEASED.unlink(missing_ok=True)
     (HERE / f"released-{sys.argv[1]}.json.xz").write_bytes(lzma.compress(listed, preset=9))
