@@ -109,6 +109,13 @@ def test_the_first_installation_prints_the_pages_address(machine: Path, systemd_
         assert "the check did not finish; run 'pvenode problems' later" in printed
 
 
+def test_only_the_first_installation_stops_lxcs_own_bridge(machine: Path, systemd_calls: Path) -> None:
+    for is_first in (True, False):
+        systemd_calls.write_text("")
+        in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+        assert ("stop lxc-net.service" in systemd_calls.read_text()) == is_first
+
+
 def test_without_fuse_nothing_is_started_and_one_sentence_says_why(
     machine: Path, systemd_calls: Path
 ) -> None:
@@ -134,7 +141,7 @@ def test_an_upgrade_replaces_the_ha_manager_before_pvedaemon_announces_new_featu
 ) -> None:
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     (machine / "dev/fuse").touch()
-    in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", "configure", "0.2.0"], "upgrade")
+    in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", "configure", "0.6.0"], "upgrade")
     lines = [line.split() for line in systemd_calls.read_text().splitlines()]
     restarted = [words[2].removesuffix(".service") for words in lines if words[1].endswith("restart")]
     assert restarted == ["pve-cluster", "pve-ha-crm", "pvedaemon", "pveproxy", "spiceproxy", "pve-ha-lrm"]

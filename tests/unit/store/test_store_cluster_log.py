@@ -121,11 +121,7 @@ def test_a_file_that_can_not_be_read_leaves_nothing(tmp_path: Path, text: str) -
     assert json.loads(log_file.read_text()) == {"data": []}
 
 
-def test_of_the_whole_clusters_log_a_node_takes_its_own_entries(tmp_path: Path) -> None:
-    """On an upgrade from 0.1.0, the package saves the log of the whole cluster to a file.
-
-    The new daemon keeps only its own node's entries from this file.
-    """
+def test_a_node_takes_only_the_saved_entries_that_have_its_name(tmp_path: Path) -> None:
     log_file = tmp_path / "clusterlog.json"
     entry = {"uid": 5, "time": 1, "pri": 6, "tag": "pvedaemon", "pid": 1, "user": "root@pam", "msg": "x"}
     log_file.write_text(json.dumps({"data": [{**entry, "node": "n2"}, {**entry, "node": "n1"}]}))
