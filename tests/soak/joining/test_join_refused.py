@@ -140,11 +140,11 @@ def test_wrong_names_addresses_and_links_are_reported(four: Cluster) -> None:
 def test_a_different_version_or_clock_is_reported(four: Cluster) -> None:
     pinned, link_options = ("--fingerprint", fingerprint(four, "n1")), links(four, "n4")
     with unchanged(four, "n1", "n2"):
-        request = ("--new_node_ip", "198.18.10.4", "--apiversion", "3", *link_options)
+        request = ("--new_node_ip", "198.18.10.4", "--apiversion", "4", *link_options)
         output = four.fails("n1", "pvesh", "create", "/cluster/config/nodes/n4", *request)
         assert (
-            "node 'n4' uses version 3 of the join protocol, this cluster uses "
-            "version 2; upgrade the cluster's nodes first"
+            "node 'n4' uses version 4 of the join protocol, and its peer uses "
+            "version 3; upgrade Kvorum on the cluster's nodes first"
         ) in output
         four.lab.clock("n4", -300)
         four.until("n4", "pvesh get /version >/dev/null 2>&1", 60)

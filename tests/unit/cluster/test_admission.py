@@ -54,7 +54,7 @@ def test_the_same_address_for_two_links_is_refused() -> None:
 
 def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> None:
     old = one_node()
-    new, refusals = admit(old, Admission("n2", {}, address="10.0.0.2", api_version=2))
+    new, refusals = admit(old, Admission("n2", {}, address="10.0.0.2", api_version=3))
     assert new is not None and refusals == []
     node = new.node("n2")
     assert node is not None
@@ -70,8 +70,8 @@ def test_a_node_is_taken_in_with_the_lowest_free_id_and_a_grown_version() -> Non
         (Admission("n2", {}, nodeid=1, address="10.0.0.2"), "nodeid 1 is already used by node 'n1'"),
         (Admission("n2", {1: Link("10.0.0.2")}), "set exactly --link0 ADDRESS"),
         (Admission("n2", {}), "sent no address"),
-        (Admission("n2", {}, address="10.0.0.2", api_version=9), "upgrade the cluster's nodes first"),
-        (Admission("n2", {}, address="10.0.0.2", api_version=1), "upgrade node 'n2' first"),
+        (Admission("n2", {}, address="10.0.0.2", api_version=9), "on the cluster's nodes first"),
+        (Admission("n2", {}, address="10.0.0.2", api_version=2), "upgrade Kvorum on node 'n2' first"),
     ],
 )
 def test_a_node_is_refused_with_the_reason(request_: Admission, message: str) -> None:

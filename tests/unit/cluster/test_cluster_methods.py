@@ -57,7 +57,7 @@ def configuration(ctx: Context) -> Configuration:
 
 
 async def test_a_node_is_added_and_gets_the_clusters_files(ctx: Context) -> None:
-    answer = await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=2))
+    answer = await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=3))
     assert answer["corosync_authkey"] == "c2VjcmV0" and answer["warnings"] == []
     assert answer["corosync_conf"] == configuration(ctx).text
     assert configuration(ctx).config_version == 2
@@ -81,7 +81,7 @@ async def test_an_addition_with_unknown_outcome_is_checked_before_it_is_retried(
         return version
 
     monkeypatch.setattr(MemoryStore, "transact", unknown)
-    answer = await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=2))
+    answer = await admitting.add_node(ctx, AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=3))
     assert not fates and answer["corosync_conf"] == configuration(ctx).text
     assert configuration(ctx).config_version == 2
 

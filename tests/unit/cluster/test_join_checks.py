@@ -23,13 +23,12 @@ class Cluster:
             {"name": f"n{number}", "ring0_addr": f"192.0.2.{number}", "pve_fp": "AA"} for number in (1, 2)
         ]
         self.answers: dict[str, object] = {
-            "/version": {"repoid": b"0.5.0".hex()},
-            "/cluster/config/apiversion": 1,
+            "/cluster/config/apiversion": 3,
             "/cluster/config/join": {"nodelist": rows},
             "/cluster/config/qdevice": {},
             "/cluster/resources?type=vm": [{"vmid": 100, "node": "n1"}, {"vmid": 101, "node": "n3"}],
             "/kvorum/cluster/join/information": {
-                "apiversion": 1, "nodelist": rows, "guests": {"100": "n1", "101": "n3"},
+                "apiversion": 3, "nodelist": rows, "guests": {"100": "n1", "101": "n3"},
             },
             **changes,
         }  # fmt: skip
@@ -63,24 +62,32 @@ async def test_a_node_that_fits_may_join(secret: str | None) -> None:
     assert await cluster_guests(cluster, "n3", secret) == {"100": "nodes/n1/qemu-server/100.conf"}
 
 
-@pytest.mark.parametrize("version", [1, 2])
-async def test_a_node_uses_the_protocol_version_of_the_cluster(version: int) -> None:
+@pytest.mark.parametrize("secret", [None, "token"])
+@pytest.mark.parametrize(
+    ("version", "outdated"), [(1, "the cluster's nodes"), (2, "the cluster's nodes"), (4, "this node")]
+)
+async def test_another_version_of_the_protocol_is_refused(
+    version: int, outdated: str, secret: str | None
+) -> None:
     cluster: Any = Cluster(**{"/cluster/config/apiversion": version})
-    assert await check_cluster(cluster, "n3", {0: "192.0.2.3"}, None) == version
+    cluster.answers[peer.INFORMATION]["apiversion"] = version
+    with pytest.raises(Conflict, match=f"n1 uses version {version}; upgrade Kvorum on {outdated} first"):
+        await check_cluster(cluster, "n3", {0: "192.0.2.3"}, secret)
 
 
-async def test_a_cluster_before_the_previous_release_is_refused() -> None:
-    cluster = Cluster(**{"/version": {"repoid": b"0.2.0".hex()}})
-    assert "n1 has Kvorum 0.2.0, and this node needs 0.5" in await refusal(cluster, {0: "192.0.2.3"})
+async def test_a_peer_without_a_version_is_refused() -> None:
+    cluster: Any = Cluster(**{"/cluster/config/apiversion": None})
+    with pytest.raises(KvorumError, match="n1 did not send its version of the join protocol"):
+        await check_cluster(cluster, "n3", {0: "192.0.2.3"}, None)
 
 
 async def test_all_reasons_are_named_at_once() -> None:
-    cluster = Cluster(**{"/cluster/config/apiversion": 3})
+    cluster = Cluster(**{"/cluster/config/apiversion": 2})
     cluster.clock_ahead_s = 120.0
     message = await refusal(cluster, {0: "192.0.2.2", 1: "198.51.100.3"}, node="n1")
     for part in (
         "the clock of this node is 120 s behind that of n1",
-        "n1 uses version 3 of the join protocol",
+        "n1 uses version 2",
         "the cluster already has a node 'n1'",
         "link 0: address '192.0.2.2' is already used by node 'n2'",
         "the cluster has link 0; set exactly --link0 ADDRESS",

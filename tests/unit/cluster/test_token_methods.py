@@ -39,13 +39,13 @@ async def secret_of(ctx: Context) -> str:
 
 
 def request(secret: str, node: str = "n2", address: str = "10.0.0.2") -> Admit:
-    return Admit(secret=secret, node=node, new_node_ip=address, apiversion=2)
+    return Admit(secret=secret, node=node, new_node_ip=address, apiversion=3)
 
 
 async def test_a_token_lets_one_node_join_and_withdraw(ctx: Context, stranger: Context) -> None:
     secret = await secret_of(ctx)
     info = await tokens.join_information(stranger, Secret(secret=secret))
-    assert info["apiversion"] == 2 and info["nodelist"][0]["name"] == "n1"
+    assert info["apiversion"] == 3 and info["nodelist"][0]["name"] == "n1"
     answer = await tokens.admit_by_token(stranger, request(secret))
     assert answer["withdrawal"] == secret and configuration(ctx).node("n2") is not None
     (row,) = await tokens.listing(ctx, NoParameters())
@@ -64,7 +64,7 @@ async def test_a_node_that_joined_by_password_withdraws_with_its_own_secret(
 ) -> None:
     first, second = "01" * 16, "02" * 16
     for withdrawal in (first, second):  # the second attempt invalidates the first one's withdrawal
-        add_request = AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=2, withdrawal=withdrawal)
+        add_request = AddNode(node="n2", new_node_ip="10.0.0.2", apiversion=3, withdrawal=withdrawal)
         assert (await add_node(ctx, add_request))["withdrawal"] == withdrawal
     with pytest.raises(AuthenticationError, match="did not use this join token"):
         await tokens.withdraw_by_token(stranger, Withdraw(node="n2", secret=first))

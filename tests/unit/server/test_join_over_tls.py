@@ -22,7 +22,7 @@ from kvorum.server.cluster_files import CLUSTER_FILES
 if TYPE_CHECKING:
     from server_fixtures import Cluster
 
-FORM = {"new_node_ip": "10.0.0.9", "apiversion": "2", "force": "0"}
+FORM = {"new_node_ip": "10.0.0.9", "apiversion": "3", "force": "0"}
 
 
 @pytest.fixture

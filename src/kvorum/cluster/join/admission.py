@@ -15,13 +15,12 @@ from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.guest_types import named
 from kvorum.corosync import Configuration, ConfiguredNode
 
-JOIN_API_VERSION = 2
-"""Version 2 has the same messages as version 1, which releases up to 0.3 use.
+JOIN_API_VERSION = 3
+"""The version of the join protocol. The joining and the admitting node must have the same.
 
-The higher number keeps these releases out, because they would ignore records that the cluster relies on.
+Version 3 has the same messages as version 2. Version 2 does not tell 0.6 from the releases before it, beside
+which this node can't work.
 """
-JOINABLE_VERSIONS = (1, JOIN_API_VERSION)
-"""The protocol versions of the clusters that this node can join."""
 MAX_CLOCK_SKEW_S = 30.0
 """The largest clock difference, in seconds, that is allowed between a joining node and the cluster."""
 
@@ -142,7 +141,7 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
     interrupted join. The node is then accepted if its id, votes and addresses match its existing entry, and
     the configuration is returned unchanged.
     """
-    refusals = _version_refusals(request)
+    refusals = version_refusals(f"node '{request.node}'", request.api_version, "its peer", JOIN_API_VERSION)
     new_addresses = addresses(request.links)
     if not new_addresses:
         if len(configuration.links) > 1:
@@ -178,13 +177,18 @@ def admit(configuration: Configuration, request: Admission) -> tuple[Configurati
     return configuration.with_node(new).bumped(), []
 
 
-def _version_refusals(request: Admission) -> list[str]:
-    if request.api_version is None or request.api_version == JOIN_API_VERSION:
+def version_refusals(joining: str, joining_version: int | None, peer: str, peer_version: int) -> list[str]:
+    """Returns a refusal that names the node to upgrade, if the versions of the join protocol differ."""
+    if joining_version is None or joining_version == peer_version:
         return []
-    outdated = "the cluster's nodes" if request.api_version > JOIN_API_VERSION else f"node '{request.node}'"
+    step = (
+        f"upgrade Kvorum on {joining} first"
+        if joining_version < peer_version
+        else "upgrade Kvorum on the cluster's nodes first, or join through one that is upgraded"
+    )
     return [
-        f"node '{request.node}' uses version {request.api_version} of the join protocol, this cluster "
-        f"uses version {JOIN_API_VERSION}; upgrade {outdated} first"
+        f"{joining} uses version {joining_version} of the join protocol, and {peer} uses version "
+        f"{peer_version}; {step}"
     ]
 
 

@@ -1,7 +1,7 @@
 """Preserves the configurations of a joining node's containers.
 
-A node of 0.3 admits a node without its containers, and so does a join with ``--force`` alone. The joining
-node then writes these files itself.
+A join with ``--force`` alone admits a node without its containers. The joining node then writes these files
+itself.
 """
 
 from __future__ import annotations

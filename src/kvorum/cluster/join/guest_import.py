@@ -41,11 +41,11 @@ class GuestImport:
     identities: Mapping[str, str] = field(default_factory=dict)
     """The text of each guest's file in ``identities/``, if the guest has one."""
     containers: Mapping[str, str] = field(default_factory=dict)
-    """The containers' configurations by vmid. A node of 0.3 ignores them; see ``cluster.join.containers``."""
+    """The containers' configurations by vmid."""
     rules: Mapping[str, str] = field(default_factory=dict)
     """The text of each guest's firewall rules, if the guest has any."""
     waivers: Mapping[str, str] = field(default_factory=dict)
-    """What each guest does without, such as ``backup ha``. A node of 0.4 ignores this."""
+    """What each guest does without, such as ``backup ha``."""
 
     @property
     def configurations(self) -> dict[str, str]:

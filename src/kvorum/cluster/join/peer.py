@@ -18,11 +18,11 @@ from ipaddress import IPv4Interface, IPv6Interface, ip_address
 
 from kvorum.cluster.join.admission import (
     JOIN_API_VERSION,
-    JOINABLE_VERSIONS,
     address_refusals,
     clock_refusals,
     format_refusals,
     link_mismatch_message,
+    version_refusals,
 )
 from kvorum.cluster.join.link_options import Link
 from kvorum.cluster.join.reachability import Ring, reach_refusals, silent_links
@@ -30,7 +30,6 @@ from kvorum.cluster.join.remote import PORT, RemoteNode
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.core.features import OLDEST_PEER, version_key
 from kvorum.core.paths import Paths
 
 ADMIT = "/kvorum/cluster/join/admit"
@@ -41,10 +40,8 @@ _ADDRESS = re.compile(r"ring([0-7])_addr")
 
 async def check_cluster(
     remote: RemoteNode, node: str, addresses: Ring, secret: str | None, *, force: bool = False
-) -> int:
+) -> None:
     """Check that ``node`` can join with ``addresses``. If not, raise ``Conflict`` with all reasons.
-
-    Returns the version of the join protocol that the cluster expects.
 
     ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in as root. With
     ``force``, the node is accepted even if the cluster already lists its name.
@@ -53,17 +50,7 @@ async def check_cluster(
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)
     seconds = round(abs(remote.clock_ahead_s or 0))
     cause = ErrorCode.JOIN_CLOCKS_DIFFER.cause(host=remote.host, seconds=seconds) if refusals else None
-    if isinstance(version, int) and version not in JOINABLE_VERSIONS:
-        refusals.append(
-            f"{remote.host} uses version {version} of the join protocol, this node uses version "
-            f"{JOIN_API_VERSION}; upgrade the older one"
-        )
-    release = await _release(remote) if secret is None and version != JOIN_API_VERSION else ""
-    if release and version_key(release) < version_key(OLDEST_PEER):
-        refusals.append(
-            f"{remote.host} has Kvorum {release}, and this node needs {OLDEST_PEER} or later; upgrade the "
-            "cluster's nodes first"
-        )
+    refusals += version_refusals("this node", JOIN_API_VERSION, remote.host, version)
     device = secret is None and await remote.call("GET", "/cluster/config/qdevice")
     if device and not LocalDevice(Paths.system()).installed():
         refusals.append("the cluster has a QDevice; run 'apt install corosync-qdevice' on this node first")
@@ -81,7 +68,6 @@ async def check_cluster(
         refusals += reach_refusals(addresses, others, await silent_links(addresses, others))
     if refusals:
         raise Conflict(format_refusals(refusals)).with_cause(cause)
-    return version if isinstance(version, int) else JOIN_API_VERSION
 
 
 async def default_links(
@@ -115,7 +101,7 @@ async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> d
     return {vmid: f"nodes/{owner}/qemu-server/{vmid}.conf" for vmid, owner in guest_nodes if owner != node}
 
 
-async def _information(remote: RemoteNode, secret: str | None) -> tuple[object, list[Mapping[str, object]]]:
+async def _information(remote: RemoteNode, secret: str | None) -> tuple[int, list[Mapping[str, object]]]:
     """Returns the version of the cluster's join protocol, and the cluster's node list as the API sends it."""
     if secret is None:
         version = await remote.call("GET", "/cluster/config/apiversion")
@@ -126,15 +112,9 @@ async def _information(remote: RemoteNode, secret: str | None) -> tuple[object, 
     rows = information.get("nodelist") if isinstance(information, dict) else None
     if not isinstance(rows, list):
         raise KvorumError(f"{remote.host} did not send the list of nodes of its cluster")
+    if not isinstance(version, int):
+        raise KvorumError(f"{remote.host} did not send its version of the join protocol")
     return version, rows
-
-
-async def _release(remote: RemoteNode) -> str:
-    """Returns the peer's version of Kvorum, or "". Needs a login. ``repoid`` is that version in hex."""
-    answer, release = await remote.call("GET", "/version"), ""
-    with contextlib.suppress(ValueError):
-        release = bytes.fromhex(str(answer.get("repoid")) if isinstance(answer, dict) else "").decode()
-    return release if re.match(r"\d+\.\d+", release) else ""
 
 
 def _ring(row: Mapping[str, object]) -> Ring:

@@ -8,7 +8,13 @@ handles the request in the module ``admitting``, or in ``tokens`` if the join us
 from __future__ import annotations
 
 from kvorum.access import Authentication
-from kvorum.cluster.join.admission import create_refusals, format_refusals, guests_cause, join_refusals
+from kvorum.cluster.join.admission import (
+    JOIN_API_VERSION,
+    create_refusals,
+    format_refusals,
+    guests_cause,
+    join_refusals,
+)
 from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change, create, join
 from kvorum.cluster.join.guest_import import (
     GuestImport,
@@ -121,13 +127,13 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         links = links or await default_links(remote, secret, list(own_interfaces()))
         address = await cluster.host.own_address() if 0 not in links else links[0].address
         ring = addresses(links) or {0: address}
-        version = await check_cluster(remote, ctx.store.node, ring, secret, force=p.force)
+        await check_cluster(remote, ctx.store.node, ring, secret, force=p.force)
         taken = await cluster_guests(remote, ctx.store.node, secret) if guests else {}
 
     storage_file = ctx.store.read("storage.cfg")
     storages = storage_file.text if storage_file is not None else ""
     lost_settings = lost_settings_warnings(ctx.store)
-    form = _request(links, address, p, version)
+    form = _request(links, address, p)
     renumbering = Renumbering()
     if p.renumber:
         renumbering = await draft(Storages(ctx.store, cluster.paths, claimants=()), guests, taken)
@@ -218,9 +224,9 @@ async def _follow_device(ctx: Context, log: TaskLog) -> None:
             log.warn(warning)
 
 
-def _request(links: dict[int, Link], address: str, p: Join, version: int) -> dict[str, str]:
+def _request(links: dict[int, Link], address: str, p: Join) -> dict[str, str]:
     values = {f"link{number}": str(link) for number, link in links.items()}
-    values |= {"apiversion": str(version), "new_node_ip": address, "force": str(int(p.force))}
+    values |= {"apiversion": str(JOIN_API_VERSION), "new_node_ip": address, "force": str(int(p.force))}
     if p.nodeid is not None:
         values["nodeid"] = str(p.nodeid)
     if p.votes is not None:
