@@ -193,10 +193,10 @@ def _without_replica(guests: Guests) -> set[int]:
     before = guests.states()
     migrating = {int(task["id"]) for task in guests.tasks(guests.source, "qmigrate", 0, source="active")}
     holders = {
-        (row["guest"], node)
-        for node in guests.cluster.nodes
-        for row in guests.rows(node, f"/kvorum/nodes/{node}/replicas")
-        if row["points"]
+        (vmid, row["node"])
+        for vmid in before
+        for row in guests.rows(guests.source, f"/kvorum/copies/{vmid}")
+        if row["kind"] == "replica"
     }
     return {
         vmid

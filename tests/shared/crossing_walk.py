@@ -528,14 +528,13 @@ class Walk:
     async def _take_over(self, lost: str, job: Row, rng: random.Random) -> None:
         """Start the guest outside HA from its replica, in one of the manual's two ways."""
         api, vmid, node = self._api, UNMANAGED.vmid, job["target"]
-        way = rng.choice(("take-over", "mv"))
+        way = rng.choice(("recover", "mv"))
         self._note(f"  {way} {vmid} on {node}")
         self._counts[way] += 1
         self._judge.put_at_risk(vmid, job["last_sync"] - ROUNDING_S)
-        if way == "take-over":
-            await api.run(
-                "POST", f"/kvorum/nodes/{node}/replicas/{job['id']}/take-over", {"source-is-off": True}
-            )
+        if way == "recover":
+            options = {"copy": job["id"], "source-is-off": True, "start": False}
+            await api.run("POST", f"/kvorum/nodes/{node}/copies/{vmid}/recover", options)
         else:
             await self._site.move(node, *(f"nodes/{name}/qemu-server/{vmid}.conf" for name in (lost, node)))
             await api.call("POST", "/kvorum/cluster/ha/fence-confirm", {"node": lost})
@@ -754,10 +753,10 @@ class Walk:
         lines, nodes = [*findings, "", "The steps:", *self._steps, "", "The status:"], self._site.up()
         paths = ["/cluster/ha/status/current", "/kvorum/cluster/ha/outlook", "/cluster/problems"]
         for node in nodes:
-            paths += [f"/nodes/{node}/replication", f"/kvorum/nodes/{node}/replicas"]
-            paths += [f"/kvorum/nodes/{node}/leftovers"]
+            paths += [f"/nodes/{node}/replication", f"/kvorum/nodes/{node}/leftovers"]
         with contextlib.suppress(KvorumError):
-            paths += [f"{await self._api.vm(vmid)}/config" for vmid in await self._api.owners()]
+            for vmid in await self._api.owners():
+                paths += [f"{await self._api.vm(vmid)}/config", f"/kvorum/copies/{vmid}"]
         for path in paths:
             try:
                 answer = await self._api.get(path)

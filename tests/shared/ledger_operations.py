@@ -572,7 +572,7 @@ class Operations(User):
             self._release_states(e for e in self._entries("last-state") if e["copy"]["node"] == copy["node"])
         elif copy["origin"] in ("former-job", "set-aside") and copy["kind"] == "replica" and self._maybe():
             await self._do(
-                "DELETE /kvorum/nodes/{node}/replicas/{id}", force, node=copy["node"], id=copy["job"]
+                "DELETE /kvorum/copies/{vmid}", {"copy": copy["job"], "node": copy["node"], **force}
             )
             self._release_replica(copy["job"], copy["node"])
         else:
@@ -622,8 +622,7 @@ class Operations(User):
         node, way = replica["node"], self._rng.random()
         options = {"copy": replica["copy"], "node": node, "source-is-off": True, "start": False}
         if way < 0.45:
-            route = "POST /kvorum/nodes/{node}/replicas/{id}/take-over"
-            await self._do(route, {"source-is-off": True}, node=node, id=replica["job"])
+            await self._do("POST /kvorum/copies/{vmid}/recover", options | {"copy": replica["job"]})
         elif way < 0.9 or self._seen.config.get("template"):
             await self._do("POST /kvorum/copies/{vmid}/recover", options)
         else:

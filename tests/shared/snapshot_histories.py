@@ -107,8 +107,7 @@ class Guest:
     async def fail_over(self, target: str) -> Task:
         """Cut the power of the guest's node, and switch the guest to its replica on ``target``."""
         await self.cluster[self.cluster.node_of(100)].kill()
-        path = f"/kvorum/nodes/{target}/replicas/100-0/take-over"
-        return await self.cluster.run("POST", path, {"source-is-off": 1})
+        return await self.cluster.take_over(target)
 
     async def add_memory(self, name: str, content: bytes) -> None:
         """Give a snapshot saved memory, because this machine's QEMU may be unable to save any."""

@@ -545,6 +545,21 @@ class ThreeNodes:
         """Run a replication job, like ``pvesr run``."""
         return await self.run("POST", f"/kvorum/nodes/{self.node_of(vmid)}/replication/{vmid}-{number}/run")
 
+    async def replicas(self, job: str = "100-0", **options: str) -> list[dict[str, Any]]:
+        """Returns the rows of ``pvesr copies`` that a job keeps on its target, the newest first."""
+        rows = await self.call("GET", f"/kvorum/copies/{job.partition('-')[0]}", **options)
+        return [row for row in rows if (row.get("job"), row.get("origin")) == (job, "job")]
+
+    async def take_over(self, node: str, job: str = "100-0", **options: str) -> Task:
+        """Switch a guest whose node is off to a job's newest replica on ``node``. It is not started."""
+        path = f"/kvorum/nodes/{node}/copies/{job.partition('-')[0]}/recover"
+        return await self.run("POST", path, {"copy": job, "source-is-off": 1, "start": 0}, **options)
+
+    async def clone_copy(self, copy: Mapping[str, Any], newid: int = 900, vmid: int = 100) -> Task:
+        """Make a new guest from a row of ``pvesr copies``."""
+        parameters = {"copy": copy["copy"], "node": copy["node"], "newid": newid}
+        return await self.run("POST", f"/kvorum/copies/{vmid}/clone", parameters)
+
     async def manage(self, vmid: int, state: str = "started") -> None:
         """Put a guest under HA, and wait until it is in the requested state and HA protects it."""
         await self.call("POST", "/cluster/ha/resources", {"sid": self.sid(vmid), "state": state})

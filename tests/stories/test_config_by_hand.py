@@ -54,7 +54,7 @@ async def test_a_backup_that_is_restored_after_rm_does_not_overwrite_the_newer_r
     with pytest.raises(KvorumError, match="it is disabled"):
         await three_nodes.run_replication(100)
     assert "pvesr enable 100-0" in (await three_nodes.call("GET", "/cluster/replication/100-0"))["comment"]
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 900})
+    await three_nodes.clone_copy((await three_nodes.replicas())[0])
     assert (three_nodes.read(100), three_nodes.read(900)) == (7, 8)
 
     # An administrator who overwrites a guest has given up its data.
@@ -77,7 +77,7 @@ async def test_a_stray_volume_with_the_name_of_a_disk_is_neither_started_nor_rep
         await power(three_nodes, "start")
     with pytest.raises(KvorumError, match="without its present disks"):
         await three_nodes.run_replication(100)
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 900})
+    await three_nodes.clone_copy((await three_nodes.replicas())[0])
     assert three_nodes.read(900) == 7
 
     # The administrator may have copied the disk by hand.
@@ -100,7 +100,9 @@ async def test_a_power_cut_before_the_commit_of_a_switch_does_not_leave_the_gues
     await mv(three_nodes, "n2")
     with monkeypatch.context() as patch:
         patch.setattr(switch, "commit", hang)
-        await three_nodes.call("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+        await three_nodes.call(
+            "POST", "/kvorum/copies/100/recover", {"copy": "100-0", "source-is-off": 1, "start": 0}
+        )
         await until(reached.is_set)
         await three_nodes["n2"].kill()
     await three_nodes["n2"].boot()
@@ -120,7 +122,7 @@ async def test_a_power_cut_before_the_commit_of_a_switch_does_not_leave_the_gues
 async def test_an_old_failover_does_not_remove_a_later_replica_of_its_job(three_nodes: ThreeNodes) -> None:
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await three_nodes.take_over("n2")
     await three_nodes.call("DELETE", "/cluster/replication/100-0", {"force": 1})
     await three_nodes.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n3"})
     await three_nodes.replicate(100, "n2")

@@ -88,8 +88,6 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
     },
 }
 """Each program's everyday commands, with what they do. A program with few commands needs no entry."""
-REPLACED = {"pvesr": ("clone", "points", "remove-replica", "replicas", "take-over")}
-"""Commands that still work, but that only the full list names, because newer ones do their job."""
 _USAGE_COLUMNS = 41
 
 
@@ -99,7 +97,7 @@ def overview(table: Table, program: str) -> str:
     usages = [synopsis(table.entry(program, name)).removesuffix(" [OPTIONS]") for name in everyday]
     usages = [usage.removeprefix(f"{program} ") for usage in usages]
     width = max(len(usage) for usage in usages if len(usage) <= _USAGE_COLUMNS)
-    others = set(table.names(program)) - {*everyday, *REPLACED.get(program, ())}
+    others = set(table.names(program)) - set(everyday)
     more = ", ".join(sorted({name.partition(" ")[0] for name in others}))
     lines = [
         f"USAGE: {program} <COMMAND> [ARGS] [OPTIONS]",

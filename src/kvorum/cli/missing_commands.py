@@ -1,4 +1,4 @@
-"""Tells users what to use instead of the Proxmox VE commands that Kvorum lacks."""
+"""Tells users what to use instead of the commands that Kvorum lacks, most of which are Proxmox VE's."""
 
 from __future__ import annotations
 
@@ -24,9 +24,14 @@ MESSAGES: Mapping[str, str] = {
     "pvesm import": _VOLUMES,
     "pvesm glusterfsscan": _STORAGES,
     "pvesm scan glusterfs": _STORAGES,
+    "pvesr clone": "Use 'pvesr clone-copy VMID ID NEWID'.",
     "pvesr finalize-local-job": _INTERNAL_COMMAND,
+    "pvesr points": "Use 'pvesr copies VMID'.",
     "pvesr prepare-local-job": _INTERNAL_COMMAND,
+    "pvesr remove-replica": "Use 'pvesr delete-copy VMID JOB'.",
+    "pvesr replicas": "Use 'pvesr copies VMID'.",
     "pvesr set-state": _INTERNAL_COMMAND,
+    "pvesr take-over": "Use 'pvesr recover VMID JOB'.",
     "pvesubscription delete": _SUBSCRIPTION,
     "pvesubscription set": _SUBSCRIPTION,
     "pvesubscription set-offline-key": _SUBSCRIPTION,

@@ -107,7 +107,7 @@ def copies(world: World, vmid: int) -> list[dict[str, Any]]:
 def assert_copy(world: World, vmid: int, row: dict[str, Any], mark: int) -> None:
     """Clones a copy that ``copies`` has listed, compares the clone's bytes, and destroys the clone."""
     node, clone = row["node"], vmid + 100
-    world.cluster.run_ok(node, "pvesr", "clone", row["job"], str(clone), "--point", row["copy"])
+    world.cluster.run_ok(node, "pvesr", "clone-copy", str(vmid), row["copy"], str(clone), "--node", node)
     assert volumes(world, node, clone).keys() == {"scsi0", "scsi1"}
     assert_mark(world, node, clone, mark)
     world.cluster.run_ok(node, "qm", "destroy", str(clone))

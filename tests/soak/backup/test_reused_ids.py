@@ -198,27 +198,27 @@ async def test_disks_and_replicas_stay_with_their_vm(three_nodes: ThreeNodes) ->
         await cluster.call("POST", CREATE, {**new, "scsi1": claim}, user=ANN)
     await cluster.run("POST", CREATE, new, user=ANN)
     disk, copy = cluster.config(100).disks["scsi0"].file, {"newid": 150, "pool": "ann"}
+    (earlier,) = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["kind"] == "replica"]
     attempts: list[tuple[str, str, dict[str, object]]] = [
         ("PUT", f"{cluster.vm(100)}/config", {"scsi1": claim}),
         ("PUT", f"{cluster.vm(100)}/config", {"scsi1": f"local:0,import-from={claim}"}),
         ("POST", "/nodes/n3/qemu", {"vmid": 150, "pool": "ann", "scsi0": f"local:0,import-from={disk}"}),
-        ("POST", "/kvorum/nodes/n3/replicas/100-0/clone", {**copy, "point": "disks"}),
-        ("POST", "/kvorum/nodes/n2/replicas/100-0/clone", copy),
-        ("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1}),
-        ("DELETE", "/kvorum/nodes/n2/replicas/100-0", {"force": 1}),
+        ("POST", "/kvorum/copies/100/clone", {**copy, "copy": "disks", "node": "n3"}),
+        ("POST", "/kvorum/copies/100/clone", {**copy, "copy": earlier["copy"], "node": "n2"}),
+        ("POST", "/kvorum/copies/100/recover", {"copy": "100-0", "node": "n2", "source-is-off": 1}),
+        ("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2", "force": 1}),
     ]
     for verb, path, parameters in attempts:
         with pytest.raises(PermissionDenied, match="earlier VM with the id 100"):
             await cluster.call(verb, path, parameters, user=ANN)
     assert (await listed(cluster, "local", "images", ANN)).keys() == {disk}
-    assert await cluster.call("GET", "/kvorum/nodes/n2/replicas", user=ANN) == []
     assert {row["node"] for row in await cluster.call("GET", "/kvorum/copies/100")} == {"n2", "n3"}
     assert await cluster.call("GET", "/kvorum/copies/100", user=ANN) == []
 
     await cluster.replicate(100, "n2")
     assert {*replica} < {*cluster["n2"].images()}
-    assert len(await cluster.call("GET", "/kvorum/replication/100-0/points", user=ANN)) == 1
-    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/clone", copy, user=ANN)
+    (own,) = await cluster.replicas(user=ANN)
+    await cluster.run("POST", "/kvorum/copies/100/clone", {**copy, "copy": own["copy"]}, user=ANN)
     assert await cluster.call("GET", "/nodes/n2/qemu/150/config", user=ANN)
 
     for name in ("data", "spare"):

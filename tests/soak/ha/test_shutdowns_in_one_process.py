@@ -130,7 +130,7 @@ async def test_a_guest_fails_over_only_to_a_replica_that_has_everything(three_no
     await until(lambda: three_nodes.node_of(100) == "n2" and waits_for(three_nodes, 101) == ["intact"])
     assert "has newer data" in await status(three_nodes) and three_nodes.node_of(101) == "n1"
     await three_nodes.run("POST", "/nodes/n2/qemu/100/status/start")
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/102-0/take-over", {"source-is-off": 1})
+    await three_nodes.take_over("n2", "102-0")
     assert (three_nodes.read(100), three_nodes.read(102)) == (7, 7)
 
     await three_nodes["n1"].boot()

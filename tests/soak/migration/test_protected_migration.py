@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
-from guest_copies import OFF, mv
+from guest_copies import mv
 from msgspec.structs import replace
 from snapshot_histories import KINDS, Guest, add_kinds, tool
 from three_nodes import TaskFailed, ThreeNodes, until
@@ -253,7 +253,7 @@ async def test_a_node_that_fails_after_the_commit_makes_the_replica_at_its_boot(
     (point,) = points(three_nodes, "n1")
     assert point.at > began and await newest(three_nodes, "n1") == guest.present
     assert all("replica" in name for name in three_nodes["n1"].images() if name.endswith("qcow2"))
-    task = await three_nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
+    task = await three_nodes.take_over("n1")
     assert "from before" not in task.log, "the restore point counts for the present disks"
     assert await disk(three_nodes) == guest.present
 

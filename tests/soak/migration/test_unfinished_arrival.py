@@ -57,9 +57,7 @@ def keep_stale_records(cluster: ThreeNodes) -> None:
 
 async def last_state_on(cluster: ThreeNodes, node: str) -> int:
     (state,) = [row for row in await cluster.call("GET", "/kvorum/copies/100") if "last" in row["kind"]]
-    await cluster.run(
-        "POST", f"/kvorum/nodes/{node}/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
-    )
+    await cluster.clone_copy(state | {"node": node})
     return cluster.read(900)
 
 
@@ -69,7 +67,7 @@ async def test_a_node_that_fails_just_after_a_guest_has_arrived_keeps_its_last_s
 ) -> None:
     """The node still lists the guest's disk as its replica. ``first`` is what notices that."""
     await lost_after_arrival(three_nodes, "n2")
-    await three_nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n1")
     await power(three_nodes, "start")
     if first == "watch":
         await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
@@ -139,7 +137,7 @@ async def test_a_returned_node_does_not_roll_back_the_disks_that_it_still_lists_
     with pytest.raises(KvorumError, match="Node 'n2' has the VM's disks, and so its newest data"):
         await power(three_nodes, "start")
     with pytest.raises(KvorumError, match="node 'n2' has no restore point"):
-        await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+        await three_nodes.take_over("n2")
     await recover(three_nodes, {"node": "n2", "copy": "disks"}, **OFF)
     assert three_nodes.read(100) == 9
 
@@ -221,7 +219,7 @@ async def test_a_failover_keeps_the_disks_of_a_node_that_still_runs_the_guest_un
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Survey, "refusal", lambda *arguments, confirmed: "")
         patch.setattr(GuestManager, "check_not_elsewhere", overlooked)
-        await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+        await three_nodes.take_over("n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 0})
     with pytest.raises(KvorumError, match="VM 100 still runs on node 'n1'"):
         await three_nodes.run_replication(100)
@@ -240,7 +238,7 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Promoter, "release_replica", too_late)
         with pytest.raises(KvorumError, match="the power fails"):
-            await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+            await three_nodes.take_over("n2")
         await three_nodes["n1"].boot()
         await three_nodes["n2"].kill()
     await mv(three_nodes, "n3")
@@ -258,16 +256,16 @@ async def test_no_operation_takes_the_old_disks_of_a_failover_for_the_present_on
 ) -> None:
     await replicated(three_nodes)
     await three_nodes.replicate(100, "n3", 1)
-    (point,) = await three_nodes.call("GET", "/kvorum/replication/100-1/points")
+    (point,) = await three_nodes.replicas("100-1")
     for number in (0, 1):
         await three_nodes.call("PUT", f"/cluster/replication/100-{number}", {"disable": 1})
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n2")
     await three_nodes["n1"].boot()
     await three_nodes["n2"].kill()
     await mv(three_nodes, "n1")
     for path, options in (
-        ("/kvorum/nodes/n1/replication/100-1/rollback", {"point": point["point"]}),
+        ("/kvorum/nodes/n1/replication/100-1/rollback", {"point": point["copy"]}),
         ("/nodes/n1/qemu/100/status/start", {}),
         ("/nodes/n1/qemu/100/migrate", {"target": "n3"}),
         ("/nodes/n1/qemu/100/move_disk", {"disk": "scsi0", "storage": "shared"}),
@@ -281,7 +279,7 @@ async def test_no_operation_takes_the_old_disks_of_a_failover_for_the_present_on
     assert primary.node_of(three_nodes.store, 100) == "n2"
 
 
-@pytest.mark.parametrize("way", ["delete", "remove-replica"])
+@pytest.mark.parametrize("way", ["delete", "delete-copy"])
 async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
     three_nodes: ThreeNodes, way: str
 ) -> None:
@@ -291,14 +289,14 @@ async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
     removal = "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n"
     await three_nodes.store.write(FILE, removal if way == "delete" else "")
     await three_nodes["n2"].boot()
-    if way == "remove-replica":
-        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0", {"force": 1})
+    if way == "delete-copy":
+        await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2", "force": 1})
     await mv(three_nodes, "n2")
     await until(lambda: not jobs(three_nodes.store))
     assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"] and three_nodes.read(100) == 9
 
 
-@pytest.mark.parametrize("way", ["delete", "remove-replica"])
+@pytest.mark.parametrize("way", ["delete", "delete-copy"])
 @pytest.mark.parametrize("runs", [False, True])
 async def test_a_replica_is_not_removed_while_its_guest_migrates_to_it(
     three_nodes: ThreeNodes, runs: bool, way: str
@@ -306,9 +304,9 @@ async def test_a_replica_is_not_removed_while_its_guest_migrates_to_it(
     async def remove_first(migration: Migration) -> None:
         await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": int(way != "delete")})
         await reconcile(three_nodes)
-        if way == "remove-replica":
+        if way == "delete-copy":
             with contextlib.suppress(KvorumError):
-                await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
+                await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2"})
         await commit(migration)
 
     commit = Migration._commit
@@ -353,9 +351,7 @@ async def test_the_disks_that_a_migration_has_left_behind_are_used_only_on_reque
     await three_nodes["n2"].boot()
     await three_nodes.run_replication(100)
     (state,) = await copies(three_nodes, ("last-state", "n2"), kind="last-state")
-    await three_nodes.run(
-        "POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
-    )
+    await three_nodes.clone_copy(state)
     assert three_nodes.read(900) == 9
 
 
@@ -369,7 +365,7 @@ async def test_two_jobs_keep_two_targets_if_a_guest_leaves_just_after_its_arriva
     await migrate(three_nodes, "n2")
     if way == "failover":
         await three_nodes["n2"].kill()
-        await three_nodes.run("POST", "/kvorum/nodes/n3/replicas/100-1/take-over", OFF)
+        await three_nodes.take_over("n3", "100-1")
         await three_nodes["n2"].boot()
     else:
         await migrate(three_nodes, "n3")

@@ -165,7 +165,7 @@ async def test_a_destroyed_vm_is_listed_as_long_as_it_has_a_last_state(three_nod
 
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n2")
     await three_nodes["n1"].boot()
     await copies(three_nodes, ("last-state", "n1"), kind="last-state")
     await three_nodes.run("DELETE", three_nodes.vm(100), {"purge": 1})
@@ -181,7 +181,7 @@ async def test_one_of_several_last_states_is_deleted(three_nodes: ThreeNodes) ->
     for byte, lost, target in ((9, "n1", "n2"), (10, "n2", "n1"), (11, "n1", "n2")):
         await three_nodes.write(100, byte)
         await three_nodes[lost].kill()
-        await three_nodes.run("POST", f"/kvorum/nodes/{target}/replicas/100-0/take-over", OFF)
+        await three_nodes.take_over(target)
         await power(three_nodes, "start")
         await three_nodes[lost].boot()
         await until(lambda target=target: jobs(three_nodes.store)["100-0"].source == target)

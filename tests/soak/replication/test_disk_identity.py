@@ -47,8 +47,7 @@ async def test_a_replica_counts_only_for_the_disks_that_it_was_made_from(three_n
     assert three_nodes.config(100).disks["scsi1"].file == name and not holders(three_nodes)
 
     await three_nodes["n1"].kill()
-    path = "/kvorum/nodes/n2/replicas/100-0/take-over"
-    task = await three_nodes.run("POST", path, {"source-is-off": True})
+    task = await three_nodes.take_over("n2")
     assert "scsi1: the replica has an earlier disk" in task.log
     config = three_nodes.config(100)
     assert list(config.disks) == ["scsi0"] and len(config.unused) == 1
@@ -65,10 +64,10 @@ async def test_replication_leaves_borrowed_and_read_only_disks_alone(three_nodes
     await three_nodes.replicate(100, "n2")
     assert "which belongs to another VM (200)" in (await three_nodes.run_replication(100)).log
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 5})
-    point, *_ = await three_nodes.call("GET", "/kvorum/replication/100-0/points")
+    point, *_ = await three_nodes.replicas()
     assert point["disks"] == "scsi0 scsi2"
     path = "/kvorum/nodes/n1/replication/100-0/rollback"
-    task = await three_nodes.run("POST", path, {"point": point["point"]})
+    task = await three_nodes.run("POST", path, {"point": point["copy"]})
     assert "scsi2 is omitted, because it is read-only" in task.log
 
 
@@ -128,7 +127,7 @@ async def test_a_failover_keeps_the_names_but_ends_the_other_replicas(three_node
 
     await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")  # only a loss leaves a last state
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
+    await three_nodes.take_over("n2")
     assert names_of(three_nodes) == names and not holders(three_nodes)
     await three_nodes["n1"].boot()
     await three_nodes.run_replication(100)
@@ -152,7 +151,7 @@ async def test_a_last_state_that_made_room_stays_protected_and_gives_its_disks_t
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": True})
     names, n1 = names_of(three_nodes), three_nodes["n1"]
     await n1.kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
+    await three_nodes.take_over("n2")
     await n1.boot()
     await until(lambda: n1.service(LastStates)._indexes.of(100).records.last_states)
 

@@ -216,7 +216,7 @@ async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_node
         await cluster.replicate(vmid, "n2")
     await cluster["n1"].kill()
     for vmid in (100, 101):
-        await cluster.run("POST", f"/kvorum/nodes/n2/replicas/{vmid}-0/take-over", {"source-is-off": 1})
+        await cluster.take_over("n2", f"{vmid}-0")
 
     (image,) = shared.iterdir()  # the snapshot's memory is gone
     assert not subprocess.run(["qemu-img", "snapshot", "-l", image], check=True, capture_output=True).stdout
@@ -239,7 +239,7 @@ async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_
     await cluster.replicate(100, "n2")
     await cluster.run(*snapshot)
     await cluster["n1"].kill()
-    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await cluster.take_over("n2")
     await cluster["n1"].boot()
     await cluster.run_replication(100)
     await cluster.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n1"})

@@ -98,7 +98,7 @@ async def test_restore_points_from_before_a_failover_never_keep_a_guest_from_mov
             await cluster.run_replication(vmid)
     await cluster["n1"].kill()
     for vmid in guests:
-        await cluster.run("POST", f"/kvorum/nodes/n2/replicas/{vmid}-0/take-over", {"source-is-off": 1})
+        await cluster.take_over("n2", f"{vmid}-0")
     points = {vmid: [*tree.snapshots(cluster.config(vmid))] for vmid in guests}
     newest_first = [cluster.config(100).text("parent")]
     while parent := tree.snapshot(cluster.config(100), newest_first[-1]).parent:
@@ -115,9 +115,7 @@ async def test_restore_points_from_before_a_failover_never_keep_a_guest_from_mov
 
     await until(lambda: jobs(cluster.store)["100-0"].target == "n2")
     await cluster.run("POST", "/nodes/n1/qemu/100/status/stop")
-    listed = [
-        f"replica-{row['point']}" for row in await cluster.call("GET", "/kvorum/replication/100-0/points")
-    ]
+    listed = [f"replica-{row['copy']}" for row in await cluster.replicas()]
     assert listed[-len(points[100]) :] == newest_first
     earlier = {"point": newest_first[1].removeprefix("replica-")}
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", earlier)

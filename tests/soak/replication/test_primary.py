@@ -22,8 +22,6 @@ from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.store import Delete, Write
 
-TAKE_OVER = "/kvorum/nodes/n2/replicas/100-0/take-over"
-
 
 def roles(cluster: ThreeNodes) -> dict[str, object]:
     """Returns the stored record. The names of last states lose their times."""
@@ -34,10 +32,7 @@ def roles(cluster: ThreeNodes) -> dict[str, object]:
 
 
 async def content(cluster: ThreeNodes, row: Any, newid: int = 900) -> int:
-    options = {"newid": newid, "point": row["copy"]}
-    await cluster.run(
-        "POST", f"/kvorum/nodes/{row['node']}/replicas/{row.get('job', '100-0')}/clone", options
-    )
+    await cluster.clone_copy(row, newid)
     return cluster.read(newid)
 
 
@@ -59,7 +54,7 @@ async def test_a_new_disk_is_refused_away_from_the_primary_and_the_last_copy_sta
 async def test_old_disks_do_not_start_after_the_job_is_gone(three_nodes: ThreeNodes) -> None:
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", TAKE_OVER, OFF)
+    await three_nodes.take_over("n2")
     await power(three_nodes, "start")
     await three_nodes.write(100, 9)
     await power(three_nodes, "stop")
@@ -98,7 +93,7 @@ async def test_a_failover_to_an_older_replica_keeps_the_newer_one(three_nodes: T
         await three_nodes.call("POST", "/cluster/ha/rules", rule)
     await three_nodes["n1"].kill()
     if way == "by hand":
-        await three_nodes.run("POST", TAKE_OVER, OFF)
+        await three_nodes.take_over("n2")
         await power(three_nodes, "start")
     await until(lambda: three_nodes.runs_on(100) == "n2")
     await three_nodes.write(100, 9)
@@ -121,7 +116,7 @@ async def test_a_failover_to_the_newest_replica_makes_no_last_state_of_an_older_
     await three_nodes.replicate(100, "n3", 1)
     await three_nodes.run_replication(100)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", TAKE_OVER, OFF)
+    await three_nodes.take_over("n2")
     await three_nodes.run_replication(100, 1)
     await copies(three_nodes, ("replica", "n3"))
 
@@ -207,7 +202,7 @@ async def test_disks_that_the_store_has_forgotten_are_a_copy_that_can_be_cloned_
     paths = ("replication.cfg", "nodes/n1/qemu-server/100.conf", primary.path(100), disk_ids.path(100))
     earlier = [Write(path, store.read(path).data) for path in paths]
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", TAKE_OVER, OFF)
+    await three_nodes.take_over("n2")
     await power(three_nodes, "start")
     await three_nodes.write(100, 9)
     await three_nodes["n2"].kill()
@@ -289,7 +284,7 @@ async def test_a_replica_whose_removal_has_failed_still_saves_its_guest(three_no
         await until(lambda: roles(three_nodes)["n2 100-0"] is Role.DOOMED)
         await three_nodes["n1"].kill()
         await reconcile(three_nodes)
-    await three_nodes.run("POST", TAKE_OVER, OFF)
+    await three_nodes.take_over("n2")
     await until(lambda: not jobs(three_nodes.store))
     assert three_nodes.read(100) == 7
 
@@ -301,7 +296,7 @@ async def test_a_replica_may_be_the_last_copy_while_the_node_of_the_primary_does
     await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
     three_nodes["n1"].service(Inventory).holding = AsyncMock(side_effect=KvorumError("it hangs"))
     with pytest.raises(KvorumError, match="node 'n1', which does not answer"):
-        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
+        await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2"})
 
 
 async def test_an_upgrade_does_not_trust_the_old_traces_of_a_guest_without_a_job(
@@ -325,7 +320,7 @@ async def test_the_copies_from_beside_an_older_node_stay_after_its_upgrade(
     await three_nodes.run_replication(100)
     await three_nodes.write(100, 9)
     await three_nodes["n2"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n1")
     await three_nodes["n2"].boot()
     await three_nodes.run_replication(100)
     await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})

@@ -93,7 +93,7 @@ async def test_an_old_raw_disk_is_copied_for_the_replica_only_if_it_fits(
         assert "MiB are needed" in task.log
     else:
         await cluster["n1"].kill()
-        await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+        await cluster.take_over("n2")
         await cluster["n1"].boot()
         with pytest.raises(TaskFailed, match="MiB are needed"):
             await cluster.run_replication(100)

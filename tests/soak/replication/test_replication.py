@@ -123,18 +123,20 @@ def test_a_migration_sends_only_changes_and_restore_points_are_cloned_and_rolled
     cluster.until("n2", f'pvesr read {job} | grep -q \'"target" *: *"n1"\'')
     text = cluster.run_ok("n2", "pvesr", "run", job)
     assert sent_mib(text) < 1, text  # the disk that the migration left on n1 serves as the replica
-    cluster.run_ok("n1", "pvesr", "clone", job, copy, "--start", "1")
+    listing = ("pvesr", "copies", str(vmid), "--output-format", "json")
+    newest = json.loads(cluster.run_ok("n1", *listing))[0]
+    cluster.run_ok("n1", "pvesr", "clone-copy", str(vmid), newest["copy"], copy, "--start", "1")
     assert cluster.status("n1", int(copy)) == "running"
     cluster.run_ok("n1", "qm", "stop", copy)
     cluster.run_ok("n1", "qm", "destroy", copy)
     cluster.run_ok("n2", "qm", "stop", str(vmid))
     cluster.until("n2", f"pvesr status --verbose | grep {job} | grep -q 'OK.*has everything'")
     # An extra restore point from before the stop would be gone by now.
-    listed = json.loads(cluster.run_ok("n2", "pvesr", "points", job, "--output-format", "json"))
+    listed = json.loads(cluster.run_ok("n2", *listing))
     path = cluster.run_ok("n2", "qm", "config", str(vmid)).partition("scsi0: ")[2].partition(",")[0]
     path = cluster.run_ok("n2", "pvesm", "path", path).strip()
     cluster.run_ok("n2", "qemu-io", "-f", "qcow2", "-c", "write -P 9 8M 1M", path)
-    cluster.run_ok("n2", "pvesr", "rollback", job, listed[0]["point"])
+    cluster.run_ok("n2", "pvesr", "rollback", job, listed[0]["copy"])
     read = cluster.run_ok("n2", "qemu-io", "-r", "-U", "-f", "qcow2", "-c", "read -P 7 8M 32M", path)
     assert "failed" not in read, read
     cluster.fails("n2", "qm", "destroy", str(vmid))

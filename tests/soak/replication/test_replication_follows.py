@@ -140,19 +140,21 @@ async def test_a_run_gives_way_to_a_start_without_a_failure(three_nodes: ThreeNo
 
 
 async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(three_nodes: ThreeNodes) -> None:
-    cluster, replica = three_nodes, "/kvorum/nodes/n2/replicas/100-0"
+    cluster, replica = three_nodes, {"copy": "100-0", "node": "n2"}
     await cluster.create(100, scsi0=LOCAL)
     await cluster.replicate(100, "n2")
     with pytest.raises(KvorumError, match="job '100-0' uses this replica"):
-        await cluster.call("DELETE", replica, {"force": 1})
+        await cluster.run("DELETE", "/kvorum/copies/100", {**replica, "force": 1})
 
     await cluster.store.write(
         "replication.cfg", "local: 100-0\n\ttarget n3\n\tsource n1\n\tschedule 2099-1-1\n"
     )
     assert state(cluster, "n3").unusable is Unusable.OTHER_TARGET
     await until(lambda: state(cluster, "n3").loses_nothing)
-    (row,) = await cluster.call("GET", "/kvorum/nodes/n2/replicas")
-    assert row["replica_neglect"] == Neglect.NO_JOB and "now replicates to node n3" in row["replica_text"]
+    former = state(cluster, "n2")
+    assert former.neglect is Neglect.NO_JOB and "now replicates to node n3" in former.text()
+    (row,) = [each for each in await cluster.call("GET", "/kvorum/copies/100") if each["node"] == "n2"]
+    assert row["origin"] == "former-job"
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
     assert leftover["why"].endswith("'qm timeline 100'")
 
@@ -164,11 +166,11 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
     with pytest.raises(
         KvorumError, match=r"may be the last copy of VM 100, because .* 'n1', which is offline"
     ):
-        await cluster.call("DELETE", replica)
+        await cluster.run("DELETE", "/kvorum/copies/100", replica)
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
     assert "delete-copy" not in leftover["why"]
     await cluster["n1"].boot()
-    await cluster.call("DELETE", replica)
+    await cluster.run("DELETE", "/kvorum/copies/100", replica)
     assert cluster["n2"].images() == []
 
 

@@ -114,7 +114,7 @@ def cut_both(source: Server, target: Server) -> None:
     target.until("pvecm adopt --yes", timeout_s=300)
     (replica,) = (row for row in target.get("/kvorum/copies/101") if row["kind"] == "replica")
     assert replica["remark"] == "ahead", "it is no longer in sync, because the source may have gone on alone"
-    target.until("pvesr take-over 101-0 --source-is-off 1", timeout_s=300)
+    target.until("pvesr recover 101 101-0 --source-is-off 1 --start 0", timeout_s=300)
     target.run("qm", "start", "101")
     assert_nothing_is_missing(target, last)
 

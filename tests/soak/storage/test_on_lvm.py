@@ -32,9 +32,9 @@ async def test_a_guest_in_a_thin_pool_returns_to_a_restore_point_migrates_and_fa
     for byte in (1, 2):
         await cluster.write(100, byte)
         await cluster.run_replication(100)
-    points = await cluster.call("GET", "/kvorum/replication/100-0/points")
-    oldest = points[-1]["point"]
-    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 101, "point": oldest})
+    points = await cluster.replicas()
+    oldest = points[-1]["copy"]
+    await cluster.clone_copy(points[-1], 101)
     assert cluster.read(101) == 1
     await cluster.run("POST", f"{cluster.vm(100)}/status/stop")
     await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", {"point": oldest})

@@ -330,7 +330,7 @@ def test_after_a_failover_a_guest_with_a_tpm_runs_on_from_a_snapshot_s_memory(
 
     kinds.lab.cut("n1")
     kinds.settled(("n2", "n3"))
-    kinds.run_ok("n2", "pvesr", "take-over", job, "--source-is-off", "1")
+    kinds.run_ok("n2", "pvesr", "recover", job.partition("-")[0], job, "--source-is-off", "1", "--start", "0")
     assert "is running again" in kinds.run_ok("n2", "qm", "rollback", number, "warm")
     resumed = count_beyond(kinds, "n2", vmid, after.flushed + 3)
     assert (resumed.boot, resumed.damaged, resumed.errors) == (before.boot, 0, 0), "it has not booted again"

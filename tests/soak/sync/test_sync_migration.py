@@ -179,7 +179,7 @@ async def test_no_write_is_lost_if_the_source_dies(world: World, step: Do) -> No
         goes_on.set()
         await killing
     if step is not Do.COMMIT:
-        task = await cluster.run("POST", f"/kvorum/nodes/n2/replicas/{JOB}/take-over", {"source-is-off": 1})
+        task = await cluster.take_over("n2", JOB)
         assert "was in sync" in task.log
         await world.operate("POST", "status/start")
     await world.witness.sees_writes("n2")

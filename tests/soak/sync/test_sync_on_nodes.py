@@ -43,7 +43,7 @@ async def test_no_acknowledged_write_is_lost_when_the_target_and_then_the_source
         # Only a run begins to track the disks that have arrived. Until then, a failover keeps a last state.
         await pair.until("n1", f"pvesr run {pair.job}")
         await asyncio.to_thread(cluster.lab.cut, "n1")
-        await pair.until("n2", f"pvesr take-over {pair.job} --source-is-off 1")
+        await pair.until("n2", f"pvesr recover {pair.vmid} {pair.job} --source-is-off 1 --start 0")
         await pair.run("n2", "qm", "start", str(pair.vmid))
         await pair.witness.sees_writes("n2")
         assert len(pair.witness.boots) == 2
@@ -91,7 +91,7 @@ async def kill_daemons(pair: Pair) -> None:
     session = await pair.session("n1")
     for node in ("n1", "n2"):
         await pair.run(node, "systemctl", "kill", "--kill-whom=main", "--signal=KILL", "pvedaemon")
-        await pair.until(node, "pvesr replicas")
+        await pair.until(node, "pvesr status")
         await pair.in_sync("n1")
     assert await pair.session("n1") == session
     await pair.run("n1", "systemctl", "kill", "--kill-whom=main", "--signal=STOP", "pvedaemon")

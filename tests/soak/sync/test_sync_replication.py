@@ -108,7 +108,7 @@ async def test_an_operation_leaves_sync_and_a_stop_keeps_the_promise(world: Worl
     await cluster["n1"].kill()
     (copy, *_) = await cluster.call("GET", "/kvorum/copies/100")
     assert copy["kind"] == "replica" and "in sync" in copy["note"]
-    task = await cluster.run("POST", f"/kvorum/nodes/n2/replicas/{JOB}/take-over", {"source-is-off": 1})
+    task = await cluster.take_over("n2", JOB)
     assert "was in sync" in task.log
     await world.operate("POST", "status/start")
     await world.witness.sees_writes("n2")

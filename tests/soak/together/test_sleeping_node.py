@@ -119,7 +119,7 @@ async def test_the_command_first_brings_the_replicas_up_to_date(home: Home) -> N
     await home.obey("n3")
     await cluster["n1"].kill()
     await home.wake("n3")
-    await cluster.run("POST", "/kvorum/nodes/n3/replicas/100-0/take-over", {"source-is-off": 1})
+    await cluster.take_over("n3")
     assert cluster.read(100) == 7
 
 

@@ -37,7 +37,7 @@ async def test_a_dead_nodes_guest_keeps_its_name_and_its_switch_by_hand_enters_t
     await three_nodes["n1"].kill()
     for path in ("/cluster/backup-info/not-backed-up", "/kvorum/cluster/backups"):
         assert [row["name"] for row in await three_nodes.call("GET", path)] == ["web"]
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await three_nodes.take_over("n2")
 
     def entries() -> list[failures.Entry]:
         file = three_nodes.store.read(failures.FILE)

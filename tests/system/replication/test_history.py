@@ -25,12 +25,12 @@ async def move_onto_points(cluster: ThreeNodes, disk: str, count: int, kept: int
     await cluster.call("POST", "/cluster/replication", job)
     for _ in range(count):
         await run_after_a_write(cluster)
-    points = await cluster.call("GET", f"/kvorum/replication/{JOB}/points")
+    points = await cluster.replicas(JOB)
     await cluster.run(
         "POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1, "with-local-disks": 1}
     )
     await run_after_a_write(cluster)
-    return [f"replica-{row['point']}" for row in points[::-1]]
+    return [f"replica-{row['copy']}" for row in points[::-1]]
 
 
 def listed(cluster: ThreeNodes) -> set[str]:

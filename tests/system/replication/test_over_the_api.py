@@ -20,8 +20,7 @@ from kvorum.interface import Context, Identity, Peers
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.methods import points
-from kvorum.replication.methods.job_list import ReplicationId
+from kvorum.replication.methods import copies, points
 from kvorum.replication.records import contents, failover, legacy, primary
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.record import Failover, Record
@@ -76,13 +75,13 @@ async def test_a_run_finds_every_method_of_its_target(
         assert replica.newest.config == "#Täst\nname: a\n" + f"scsi0: {volume},size=8M\n"
         # List the restore points, roll back to one, and test one.
         ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
-        (row,) = await points.points(ctx, ReplicationId(id="100-0"))
+        rows = await copies.copies(ctx, copies.ListParameters(vmid=100))
+        (row,) = (each for each in rows if "job" in each)
         subprocess.run(["qemu-io", "-f", "qcow2", "-c", "write -P 9 0 3M", str(disk)], check=True)
-        params = {"node": "n1", "id": "100-0", "point": str(row["point"])}
+        params = {"node": "n1", "id": "100-0", "point": row["copy"]}
         await (await points.roll_back(ctx, points.RollbackParameters.model_validate(params))).run(Lines())
-        await (await points.clone_point(ctx, points.CloneParameters(node="n1", id="100-0", newid=900))).run(
-            Lines()
-        )
+        clone = copies.CloneParameters.model_validate({"vmid": 100, "copy": row["copy"], "newid": 900})
+        await (await copies.clone_copy(ctx, clone)).run(Lines())
         for vmid in (100, 900):
             file = store.read(f"nodes/n1/qemu-server/{vmid}.conf")
             assert file is not None

@@ -40,7 +40,7 @@ async def test_the_write_reaches_the_replica_after_a_power_cut(
     await nodes["n2"].boot()
     await nodes.run_replication(100)
     await nodes["n2"].kill()
-    await nodes.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", {"source-is-off": 1})
+    await nodes.take_over("n1")
     assert nodes.node_of(100) == "n1" and nodes.read(100) == 7
 
 
@@ -68,7 +68,7 @@ async def test_the_write_stays_in_the_last_state_if_a_run_has_only_begun_to_read
         with pytest.raises(TaskFailed, match="no further"):
             await nodes.run("POST", f"/kvorum/nodes/n1/replication/{job}/run")
         await nodes["n1"].kill()
-    await nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await nodes.take_over("n2")
     await nodes["n1"].boot()
     for _ in range(2):  # the second run waits for the first one's clean-up
         await nodes.run_replication(100)

@@ -181,9 +181,9 @@ async def snapshots(guest: Guest) -> None:
 @story(Kind.ROLLBACK_TO_POINT, modes=(ASYNC,), soak=(SYNC,))
 async def rollback_to_a_restore_point(guest: Guest) -> None:
     moments = await guest.goes_through("POST", f"{OWN}/replication/{JOB}/run")
-    point, *_ = await guest.call("GET", f"/kvorum/replication/{JOB}/points")
+    point, *_ = await guest.call("GET", "/kvorum/copies/100")
     await guest.call("POST", "status/stop")
-    await guest.call("POST", f"{OWN}/replication/{JOB}/rollback", point=point["point"])
+    await guest.call("POST", f"{OWN}/replication/{JOB}/rollback", point=point["copy"])
     assert (await guest.start()).found in moments
 
 

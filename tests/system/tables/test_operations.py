@@ -463,8 +463,8 @@ async def try_replica(guest: Guest) -> None:
 
 async def roll_back_to_point(guest: Guest) -> None:
     await guest.replicate()
-    point, *_ = await guest.call("GET", "/kvorum/replication/100-0/points")
-    await guest.call("POST", "/kvorum/nodes/NODE/replication/100-0/rollback", point=point["point"])
+    point, *_ = await guest.call("GET", "/kvorum/copies/100")
+    await guest.call("POST", "/kvorum/nodes/NODE/replication/100-0/rollback", point=point["copy"])
 
 
 async def make_template(guest: Guest) -> None:
@@ -479,9 +479,7 @@ async def take_over(guest: Guest) -> None:
     target = guest.other
     await guest.cluster[guest.node].kill()
     if Is.UNDER_HA not in guest.situation:
-        await guest.cluster.run(
-            "POST", f"/kvorum/nodes/{target}/replicas/100-0/take-over", {"source-is-off": 1}
-        )
+        await guest.cluster.take_over(target)
     await until(lambda: guest.node == target and not guest.config.lock)
 
 

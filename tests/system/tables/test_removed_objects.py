@@ -59,7 +59,7 @@ DELETIONS = {
         /access/tfa/.* /cluster/(backup|replication|jobs/realm-sync)/{id} /cluster/ha/(resources|rules)/.*
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/cluster/update/package /kvorum/nodes/{node}/(update-package|file-restore/transfers/{id})
-        /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|replicas/{id}|root-mail|templates)
+        /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|root-mail|templates)
         /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image}|protect/task)
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}

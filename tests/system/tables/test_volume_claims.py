@@ -590,7 +590,7 @@ async def test_a_take_over_removes_saved_memory_only_if_nobody_needs_it(three_no
     text = three_nodes.config(100).document.render()
     await three_nodes.store.write(config_path("n1", 100), text + snapshots)
     await three_nodes.store.write(config_path("n3", OTHER), f"{TINY}scsi0: {claimed}\n")
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await three_nodes.take_over("n2")
     assert (await shared.exists(unclaimed), await shared.exists(claimed)) == (False, True)
 
 

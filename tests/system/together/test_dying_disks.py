@@ -136,8 +136,8 @@ async def test_a_snapshot_from_before_a_resize_is_no_shrunk_disk(three_nodes: Th
     cluster = three_nodes
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.replicate(100, "n2")
-    point, *_ = await cluster.call("GET", f"/kvorum/replication/{JOB}/points")
-    await cluster.run("POST", f"/kvorum/nodes/n1/replication/{JOB}/rollback", {"point": point["point"]})
+    point, *_ = await cluster.replicas(JOB)
+    await cluster.run("POST", f"/kvorum/nodes/n1/replication/{JOB}/rollback", {"point": point["copy"]})
     await cluster.run("PUT", f"{cluster.vm(100)}/resize", {"disk": "scsi0", "size": "+4M"})
     for target in ("n2", "n1"):  # the point that undoes the rollback becomes a snapshot
         await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": target})

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
-from guest_copies import LOCAL, OFF, copies, power
+from guest_copies import LOCAL, copies, power
 from replica_bytes import MIB, start, write
 from small_storage import Target
 from three_nodes import TaskFailed, until
@@ -29,7 +29,7 @@ from kvorum.storage.roles.snapshots import Snapshots
 async def fail_over(cluster):
     old = cluster.node_of(100)
     await cluster[old].kill()
-    await cluster.run("POST", f"/kvorum/nodes/{'n2' if old == 'n1' else 'n1'}/replicas/100-0/take-over", OFF)
+    await cluster.take_over("n2" if old == "n1" else "n1")
     await cluster[old].boot()
 
 
@@ -140,7 +140,7 @@ async def test_middle_points_give_way_before_a_run_fails(three_nodes):
     async def ids_after(byte, size_mib):
         await write(cluster, byte, 0, size_mib)
         await cluster.run_replication(100)
-        return [row["point"] for row in await cluster.call("GET", "/kvorum/replication/100-0/points")]
+        return [row["copy"] for row in await cluster.replicas()]
 
     for byte in range(1, 7):
         before = await ids_after(byte, 4)
@@ -152,8 +152,8 @@ async def test_middle_points_give_way_before_a_run_fails(three_nodes):
     assert "replica-thinned" in [each["code"] for each in problems]
     with pytest.raises(TaskFailed, match="does not fit"):
         await ids_after(8, 32)
-    rows = await cluster.call("GET", "/kvorum/replication/100-0/points")
-    assert [row["point"] for row in rows] == [after[0], before[-1]]
+    rows = await cluster.replicas()
+    assert [row["copy"] for row in rows] == [after[0], before[-1]]
 
 
 async def test_a_last_state_has_all_its_disks_while_a_run_renames_them(three_nodes):
@@ -169,7 +169,7 @@ async def test_a_last_state_has_all_its_disks_while_a_run_renames_them(three_nod
     await cluster.replicate(100, "n2")
     await cluster.write(100, 8)
     await cluster["n1"].kill()
-    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await cluster.take_over("n2")
     cluster.patch.setattr(DirectoryStorage, "hand_over", listed_meanwhile)
     await cluster["n1"].boot()
     await cluster.run_replication(100)
@@ -300,10 +300,10 @@ async def test_a_run_that_is_asked_for_after_a_move_makes_a_lasting_point(three_
     cluster.patch.setattr(arriving, "_configure", only_with_a_request)
     await migrate(cluster, "n2")
     await cluster.run_replication(100)
-    asked_for, *_ = await cluster.call("GET", "/kvorum/replication/100-0/points")
+    asked_for, *_ = await cluster.replicas()
     await cluster.run_replication(100)
-    rows = await cluster.call("GET", "/kvorum/replication/100-0/points")
-    assert asked_for["point"] in [row["point"] for row in rows]
+    rows = await cluster.replicas()
+    assert asked_for["copy"] in [row["copy"] for row in rows]
 
 
 async def test_an_outdated_point_still_says_that_it_goes_with_the_next_run(three_nodes):
@@ -325,14 +325,14 @@ async def test_points_outlast_a_power_cut_before_the_clean_up_after_a_move(three
     await cluster.call("POST", "/cluster/replication", job)
     await cluster.write(100, 8)
     await cluster.run_replication(100)
-    point = (await cluster.call("GET", "/kvorum/replication/100-0/points"))[0]["point"]
+    point = (await cluster.replicas())[0]["copy"]
     with cluster.patch.context() as patch:
         patch.setattr(CopyKeeper, "settle", AsyncMock())
         await migrate(cluster, "n2")
         await cluster.write(100, 9)
         await cluster.run_replication(100)
         await cluster["n2"].kill()
-    await cluster.run("POST", "/kvorum/nodes/n1/replicas/100-0/take-over", OFF)
+    await cluster.take_over("n1")
     await cluster["n2"].boot()
     await cluster.run_replication(100)
     assert await cloned(cluster, point) == 8

@@ -55,14 +55,11 @@ async def test_a_guest_that_was_moved_from_an_online_node_gets_its_newer_disks_b
     await replicated(three_nodes)
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # or the stop starts a run
     await power(three_nodes, "stop")
-    take_over = "/kvorum/nodes/n2/replicas/100-0/take-over"
-    with pytest.raises(KvorumError, match="qm migrate 100 n2"):
-        await three_nodes.run("POST", take_over, OFF)
     await three_nodes.call("POST", "/access/users", {"userid": "ann@pve"})
     await three_nodes.call("POST", "/access/roles", {"roleid": "Mover", "privs": "VM.Replicate,VM.Migrate"})
     await three_nodes.call("PUT", "/access/acl", {"path": "/vms/100", "users": "ann@pve", "roles": "Mover"})
     with pytest.raises(PermissionDenied, match=r"VM\.Snapshot\.Rollback"):
-        await three_nodes.run("POST", take_over, OFF, user="ann@pve")
+        await three_nodes.take_over("n2", user="ann@pve")
     await mv(three_nodes, "n2")
     disks, replica = await copies(three_nodes, ("disks", "n1"), ("replica", "n2"))
     both = rf"(?s)Node 'n1' has.*pvesr recover 100 disks\n.*node 'n2'.*pvesr recover 100 {replica['copy']}\n"
@@ -98,9 +95,7 @@ async def test_a_guest_starts_from_the_last_state_of_its_returned_node_when_its_
     assert "qm timeline 100" in why and "cleanup" not in why and state["last"]
     with pytest.raises(KvorumError, match="may be its last copy"):
         await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})
-    await three_nodes.run(
-        "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
-    )
+    await three_nodes.clone_copy(state)
     assert three_nodes.read(900) == 8
     await recover(three_nodes, state)  # HA has fenced n2, so nobody needs to confirm that
     await until(lambda: three_nodes.runs_on(100) == "n1")
@@ -108,9 +103,7 @@ async def test_a_guest_starts_from_the_last_state_of_its_returned_node_when_its_
     await three_nodes["n2"].boot()
     await three_nodes.run_replication(100)
     state = next(row for row in await three_nodes.call("GET", "/kvorum/copies/100") if "last" in row["kind"])
-    await three_nodes.run(
-        "POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 901, "point": state["copy"]}
-    )
+    await three_nodes.clone_copy(state, 901)
     assert three_nodes.read(901) == 9
 
 
@@ -165,7 +158,7 @@ async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id
     await three_nodes.store.transact([Delete(FILE), Delete(config_path("n1", 100))])  # as delnode does
     await until_advised(three_nodes, "n2", "qm timeline 100")
     with pytest.raises(KvorumError, match="--force 1"):
-        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
+        await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2"})
     replicas = three_nodes["n2"].service(Receiver).replicas
     await until(lambda: replicas.all()[0].abandoned)
     await three_nodes.create(100, "n3", scsi0=LOCAL)
@@ -173,9 +166,9 @@ async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id
     _, earlier = await copies(three_nodes, ("replica", "n2"), ("replica", "n2"))
     with pytest.raises(KvorumError, match="another VM that had the id 100"):
         await recover(three_nodes, earlier, **OFF)
-    await three_nodes.run("POST", f"/kvorum/nodes/n2/replicas/{earlier['job']}/clone", {"newid": 900})
+    await three_nodes.clone_copy(earlier)
     assert three_nodes.read(900) == 7
-    await three_nodes.call("DELETE", f"/kvorum/nodes/n2/replicas/{earlier['job']}", {"force": 1})
+    await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": earlier["job"], "force": 1})
     assert len(three_nodes["n2"].images()) == 2, "the new replica and the clone"
 
 
@@ -199,7 +192,7 @@ async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_s
 ) -> None:
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     await three_nodes["n1"].boot()
     await copies(three_nodes, ("last-state", "n1"))
@@ -282,7 +275,7 @@ async def test_a_take_over_gives_up_if_the_guests_node_returns_before_the_commit
 
     monkeypatch.setattr(replicas, "roll_back_volume", slowly)
     with pytest.raises(KvorumError, match="node 'n1' has come back"):
-        await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+        await three_nodes.take_over("n2")
     assert (three_nodes.node_of(100), three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", "n1", 8)
 
 
@@ -329,17 +322,15 @@ async def test_a_last_state_stays_usable_when_its_node_fails_a_second_time(three
     for byte, lost, target in ((9, "n1", "n2"), (10, "n2", "n1"), (11, "n1", "n2")):
         await three_nodes.write(100, byte)
         await three_nodes[lost].kill()
-        await three_nodes.run("POST", f"/kvorum/nodes/{target}/replicas/100-0/take-over", OFF)
+        await three_nodes.take_over(target)
         await power(three_nodes, "start")
         await three_nodes[lost].boot()
         await three_nodes[target].service(Runner).run("100-0", print, announced=True)
         await until(lambda: failover.read(three_nodes.store, 100) is None)
     rows = await three_nodes.call("GET", "/kvorum/copies/100")
-    states = [row["copy"] for row in rows if (row["kind"], row["node"]) == ("last-state", "n1")]
+    states = [row for row in rows if (row["kind"], row["node"]) == ("last-state", "n1")]
     for newid, state, byte in zip((900, 901), states, (11, 9), strict=True):
-        await three_nodes.run(
-            "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": newid, "point": state}
-        )
+        await three_nodes.clone_copy(state, newid)
         assert three_nodes.read(newid) == byte
 
 
@@ -348,7 +339,7 @@ async def test_a_last_state_is_removed_while_another_job_replicates_into_its_vol
 ) -> None:
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n2")
     await three_nodes["n1"].boot()
     await three_nodes["n2"].service(Runner).run("100-0", print, announced=True)
     await until(lambda: failover.read(three_nodes.store, 100) is None)
@@ -376,7 +367,7 @@ async def test_the_saving_of_a_last_state_ends_with_its_daemon_and_is_done_again
 
     await replicated(three_nodes)
     await three_nodes["n1"].kill()
-    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.take_over("n2")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(LastStates, "_snapshot_and_rename", slow)
         await three_nodes["n1"].boot()
@@ -386,9 +377,7 @@ async def test_the_saving_of_a_last_state_ends_with_its_daemon_and_is_done_again
     assert saving[0].done()
     await three_nodes.run_replication(100)
     (state,) = [row for row in await three_nodes.call("GET", "/kvorum/copies/100") if "last" in row["kind"]]
-    await three_nodes.run(
-        "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
-    )
+    await three_nodes.clone_copy(state)
     assert three_nodes.read(900) == 8
 
 

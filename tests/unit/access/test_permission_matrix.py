@@ -210,12 +210,8 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         ("GET", "/kvorum/cluster/rescues"),  # checks the right on each guest
         ("POST", "/kvorum/cluster/shutdown"),  # checks the right on each node
         ("GET", "/kvorum/orphaned-copies"),  # checks the right on each guest
-        ("GET", "/kvorum/nodes/{node}/replicas"),  # this and the next check the right on the guest
-        ("POST", "/kvorum/nodes/{node}/replicas/{id}/take-over"),
         ("POST", "/kvorum/nodes/{node}/replicas/{id}/boot-test"),  # checks the right to replicate
-        ("DELETE", "/kvorum/nodes/{node}/replicas/{id}"),  # checks the right to replicate
-        ("GET", "/kvorum/replication/{id}/points"),  # this and the next check the right on the guest
-        ("POST", "/kvorum/nodes/{node}/replication/{id}/rollback"),
+        ("POST", "/kvorum/nodes/{node}/replication/{id}/rollback"),  # checks the right on the guest
         ("POST", "/kvorum/nodes/{node}/replication/{id}/verify"),  # checks the right to replicate
         ("GET", "/kvorum/nodes/{node}/import-plan"),  # these four check the rights on the source's storage
         ("GET", "/kvorum/nodes/{node}/imports"),

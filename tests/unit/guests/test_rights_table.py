@@ -121,9 +121,6 @@ WAYS = {
     "test a backup": Way(
         Kind.RESTORE, "POST /kvorum/nodes/{node}/restore-test", {"volume": RESTORE["archive"]}
     ),
-    "clone a replica": Way(
-        Kind.CLONE, "POST /kvorum/nodes/{node}/replicas/{id}/clone", {"id": "100-0", "newid": NEW}
-    ),
     "clone a copy": Way(Kind.CLONE, "POST /kvorum/copies/{vmid}/clone", {"copy": "disks", "newid": NEW}),
     "roll back to a point": Way(
         Kind.ROLLBACK_TO_POINT,
@@ -132,7 +129,6 @@ WAYS = {
     ),
     "recover on any node": Way(Kind.TAKE_OVER, "POST /kvorum/copies/{vmid}/recover", {"copy": "disks"}),
     "recover": Way(Kind.TAKE_OVER, "POST /kvorum/nodes/{node}/copies/{vmid}/recover", {"copy": "disks"}),
-    "take over": Way(Kind.TAKE_OVER, "POST /kvorum/nodes/{node}/replicas/{id}/take-over", {"id": "100-0"}),
     "resize": Way(Kind.RESIZE, f"PUT {VM}/resize", {"disk": "scsi0", "size": "+1M"}),
     "move a disk": Way(Kind.MOVE_DISK, f"POST {VM}/move_disk", {"disk": "scsi0", "storage": "local"}),
     "reassign a disk": Way(
@@ -233,7 +229,7 @@ async def test_each_setting_needs_its_rights_on_each_way(tenants: Tenants, name:
     assert mismatches == []
 
 
-@pytest.mark.parametrize("name", ["create", "clone", "restore as new", "clone a replica", "clone a copy"])
+@pytest.mark.parametrize("name", ["create", "clone", "restore as new", "clone a copy"])
 async def test_a_new_guest_joins_a_pool_only_with_a_right_on_it(tenants: Tenants, name: str) -> None:
     await tenants.store.write("user.cfg", "pool:theirs::::\n")
     with pytest.raises(PermissionDenied, match=r"/pool/theirs, VM\.Allocate"):

@@ -53,7 +53,6 @@ EXCUSED = {
     """,
     "It only reads, or adds volumes and files. What it removes, it has made itself.": """
         POST /kvorum/copies/{vmid}/clone
-        POST /kvorum/nodes/{node}/replicas/{id}/clone
         POST /kvorum/nodes/{node}/replicas/{id}/boot-test
         POST /kvorum/nodes/{node}/restore-test
         POST /kvorum/nodes/{node}/extract-files

@@ -2855,11 +2855,9 @@ export interface Answers {
   "POST /kvorum/nodes/{}/qemu/{}/unlock": { data: null };
   "POST /kvorum/nodes/{}/qemu/{}/virtio": { data: string };
   "POST /kvorum/nodes/{}/rename": { data: string };
-  "DELETE /kvorum/nodes/{}/replicas/{}": { data: null };
+  "GET /kvorum/nodes/{}/replicas": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/replicas/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/replicas/{}/boot-test": { data: string };
-  "POST /kvorum/nodes/{}/replicas/{}/clone": { data: string };
-  "POST /kvorum/nodes/{}/replicas/{}/take-over": { data: string };
   "GET /kvorum/nodes/{}/replication": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/replication/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/nodes/{}/replication/{}/rollback": { data: string };
@@ -3013,17 +3011,6 @@ export interface Answers {
       awaits_vote?: 0 | 1;
       refused?: { [key: string]: string };
     };
-  };
-  "GET /kvorum/replication": { data: Array<{ name: string; subdir: string }> };
-  "GET /kvorum/replication/{}": { data: Array<{ name: string; subdir: string }> };
-  "GET /kvorum/replication/{}/points": {
-    data: Array<{
-      point: string;
-      time: number;
-      size: number;
-      disks: string;
-      until?: number;
-    }>;
   };
   "GET /kvorum/snapshot-jobs": {
     data: Array<{

@@ -45,7 +45,6 @@ _PRINTERS = {
     "pvesr copies": "jobs:copies",
     "pvesr list": "jobs:replications",
     "pvecm notifications status": "jobs:notification_status",
-    "pvesr points": "jobs:restore_points",
     "pvesr read": "jobs:pretty",
     "pvesr status": "jobs:replication_status",
     "ha-manager status": "ha:status",

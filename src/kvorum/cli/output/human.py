@@ -53,7 +53,6 @@ _SPACE = {**dict.fromkeys(("avail", "total", "used"), size), "used_fraction": pe
 _BY_PATH: Mapping[str, Mapping[str, Renderer]] = {
     "/cluster/resources": {**_GUEST, "cpu": percentage, "disk": size},
     "/kvorum/nodes/{node}/acme": {"renews_at": moment},
-    "/kvorum/nodes/{node}/replicas": {"newest": lambda at: moment(at) if at else "-"},
     "/nodes": {**_MEMORY, "cpu": percentage, "disk": size, "maxdisk": size},
     "/nodes/{node}/certificates/custom": dict.fromkeys(("notafter", "notbefore"), moment),
     "/nodes/{node}/certificates/info": dict.fromkeys(("notafter", "notbefore"), moment),

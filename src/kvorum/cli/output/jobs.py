@@ -12,7 +12,6 @@ from kvorum.cli.output.formats import encode
 from kvorum.cli.output.links import columns
 
 _LIST = "%-20s %-20s %10s %5s %8s\n"
-_POINT = "%-16s %20s %18s %14s %s\n"
 _COPY = "%-26s %-13s %-10s %18s  %-17s  %s\n"
 _ORIGINS = {
     "primary": "the guest's disks",
@@ -82,16 +81,6 @@ def replication_status(value: object, presentation: Presentation) -> str:
             _timestamp(row.get("last_sync")), _timestamp(row.get("next_sync"), "pending"),
             row.get("duration") or "-", row.get("fail_count") or 0, state,
         )  # fmt: skip
-    return text
-
-
-def restore_points(value: object, presentation: Presentation) -> str:
-    """``pvesr points``: one line per restore point, the newest first."""
-    text = _POINT % ("Point", "Time", "Age", "Space", "Disks") if presentation.header else ""
-    for row in value if isinstance(value, list) else []:
-        age = datetime.timedelta(seconds=max(0, int(time.time()) - int(row["time"])))
-        size = f"{row['size'] / (1 << 20):.1f} MiB"
-        text += _POINT % (row["point"], _timestamp(row["time"]), age, size, row["disks"])
     return text
 
 

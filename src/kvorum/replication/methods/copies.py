@@ -9,7 +9,6 @@ import contextlib
 import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from typing import Annotated
 
 import msgspec
 from pydantic import Field, field_validator
@@ -61,9 +60,6 @@ from kvorum.tasks.remote import wait_for_task
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")
 _PATH = "/kvorum/copies/{vmid}"
-SourceIsOff = Annotated[
-    Boolean, Field(alias="source-is-off", description="Confirm that the VM's old node is switched off.")
-]
 
 
 class CopiesParameters(Parameters):
@@ -113,7 +109,9 @@ class CopyOrJobParameters(CopyParameters):
 
 
 class RecoverParameters(CopyOrJobParameters):
-    source_is_off: SourceIsOff = False
+    source_is_off: Boolean = Field(
+        False, alias="source-is-off", description="Confirm that the VM's old node is switched off."
+    )
     shutdown: Boolean = Field(False, description=power.SHUTDOWN)
     start: Boolean = Field(True, description="Start the VM afterwards.")
 
@@ -122,14 +120,10 @@ class RecoverHereParameters(RecoverParameters):
     node: NodeName = Field(description="The node that has the copy. The VM moves there.")
 
 
-class NewVmParameters(Parameters):
+class CloneParameters(CopyParameters):
     newid: Vmid = Field(description="The VMID of the new VM. It must not be in use.")
     pool: str | None = Field(None, description="An existing pool that the new VM becomes a member of.")
     start: Boolean = Field(False, description="Start the new VM once it is created.")
-
-
-class CloneParameters(CopyParameters, NewVmParameters):
-    pass
 
 
 class DeleteParameters(CopyOrJobParameters):
@@ -188,7 +182,7 @@ async def clone_copy(ctx: Context, p: CloneParameters) -> Work:
     request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "", start=p.start)
     check_rights(ctx, request)
     _require_here(ctx, await _node_of(ctx, p, "VM.Clone"))
-    return await new_vm(ctx, request, await ctx.service(Recoveries).find(p.vmid, p.copy_id))
+    return await _new_vm(ctx, request, await ctx.service(Recoveries).find(p.vmid, p.copy_id))
 
 
 @method(
@@ -258,7 +252,7 @@ def _require_here(ctx: Context, node: str) -> None:
         raise HandledBy(node)
 
 
-async def new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
+async def _new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     """Returns the task that creates a VM from a copy on this node. Raises ``KvorumError``.
 
     A request of the kind ``RESTORE`` creates the copy's own VM again. Any other makes a clone.
@@ -343,9 +337,9 @@ async def recover_here(ctx: Context, p: RecoverHereParameters) -> Work:
 async def _recover(ctx: Context, p: RecoverParameters) -> Work:
     manager, recoveries, who = ctx.service(GuestManager), ctx.service(Recoveries), ctx.identity.name
     id, job = (p.copy_id, "") if re.fullmatch(COPY_ID, p.copy_id) else ("", p.copy_id)
-    copy = await copy_to_take_over(ctx, p.vmid, id=id, job=job, start=p.start)
+    copy = await _copy_to_take_over(ctx, p.vmid, id=id, job=job, start=p.start)
     if manager.registry.owner(p.vmid) is None:
-        return await new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
+        return await _new_vm(ctx, Request(Kind.RESTORE, p.vmid, start=p.start), copy)
     if p.shutdown:
         ctx.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
     gives_up = p.start  # only a start needs the right to switch the guest on and off
@@ -416,9 +410,7 @@ async def set_power(ctx: Context, p: PowerParameters) -> Work:
     return Work(manager.type_of(p.vmid).tasks + ("start" if p.start else "shutdown"), str(p.vmid), work)
 
 
-async def copy_to_take_over(
-    ctx: Context, vmid: int, *, id: str = "", job: str = "", start: bool = False
-) -> KeptCopy:
+async def _copy_to_take_over(ctx: Context, vmid: int, *, id: str, job: str, start: bool) -> KeptCopy:
     """Returns a copy on this node (see ``Recoveries.find``), if the caller may switch the VM to it.
 
     Raises ``KvorumError``.

@@ -1,21 +1,17 @@
 """API methods for replication on one node.
 
-Some show and run the jobs of the node's own guests. The others list, test and take over the replicas that the
-node keeps for other nodes.
+Some show and run the jobs of the node's own guests. One tests a replica that the node keeps for another node.
 """
 
 from __future__ import annotations
 
-import asyncio
 import time
 from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.core.recovery import DaemonLog
 from kvorum.guests.registry import Registry, owners
 from kvorum.interface import (
-    Boolean,
     Command,
     Context,
     Fields,
@@ -31,11 +27,8 @@ from kvorum.interface import (
 )
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import rights
-from kvorum.replication.copies.deletion import Deletion
-from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
 from kvorum.replication.jobs.runner import Runner
-from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
 from kvorum.replication.methods.job_list import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
 from kvorum.replication.records import verified
 from kvorum.replication.records.config import jobs
@@ -63,14 +56,6 @@ class NodeReplication(NodePath):
 
 class NodeJob(NodePath):
     id: JobId
-
-
-class TakeOverParameters(NodeJob):
-    source_is_off: SourceIsOff = False
-
-
-class RemoveParameters(NodeJob):
-    force: Boolean = Field(False, description="Remove the replica even if it may be the VM's last copy.")
 
 
 class LogParameters(NodeJob):
@@ -197,76 +182,6 @@ async def run(ctx: Context, p: NodeJob) -> Work:
             await runner.run(p.id, log.line, announced=True)
 
     return Work("replicate", p.id, work, result=f"the replica of job {p.id} is up to date")
-
-
-@method(
-    "GET",
-    "/kvorum/nodes/{node}/replicas",
-    permission=LoggedIn(),
-    where=Where.NODE,
-    protected=True,
-    commands=(Command("pvesr replicas"),),
-)
-async def replicas(ctx: Context, p: NodePath) -> list[Row]:
-    """List the replicas on this node, each with its state and the time of its newest restore point."""
-    reader = ctx.service(FreshnessReader)
-    records = await asyncio.to_thread(ctx.service(Receiver).replicas.all)
-    return [
-        {
-            "id": replica.job,
-            "guest": replica.vmid,
-            "source": replica.source,
-            "points": len(replica.points),
-            "newest": int(replica.newest.at) if replica.newest else 0,
-            **_replica_fields(reader.on_node(replica.job, p.node)),
-        }
-        for replica in records
-        if rights.may_use(ctx, replica.vmid, replica, "VM.Audit")
-    ]
-
-
-@method(
-    "DELETE",
-    "/kvorum/nodes/{node}/replicas/{id}",
-    permission=LoggedIn(),
-    where=Where.NODE,
-    protected=True,
-    commands=(Command("pvesr remove-replica", "id"),),
-)
-async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
-    """Remove a replica that has no job from this node. 'pvesr delete-copy' does that from any node."""
-    vmid, deletion = int(p.id.partition("-")[0]), ctx.service(Deletion)
-    ctx.require(f"/vms/{vmid}", "VM.Replicate")
-    rights.require_deletion(ctx, vmid, await deletion.find(vmid, p.id), force=p.force)
-    await deletion.delete(vmid, p.id, force=p.force, log=DaemonLog())
-
-
-@method(
-    "POST",
-    "/kvorum/nodes/{node}/replicas/{id}/take-over",
-    permission=LoggedIn(),
-    where=Where.NODE,
-    protected=True,
-    task=True,
-    commands=(Command("pvesr take-over", "id"),),
-)
-async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
-    """Move a VM from a lost node to its replica on this node. 'pvesr recover' does that from any node."""
-    vmid, recoveries, who = int(p.id.partition("-")[0]), ctx.service(Recoveries), ctx.identity.name
-    copy = await copy_to_take_over(ctx, vmid, job=p.id)
-    if (survey := await recoveries.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
-        if survey.owner == p.node:
-            raise ReplicationError(f"{survey.label} is already on node '{p.node}', and has its disks")
-        raise ReplicationError(
-            f"{survey.label} is on node '{survey.owner}', which is online; move it with its present disks "
-            f"({survey.type.command} migrate {vmid} {p.node}), or if they are damaged, run: pvesr recover "
-            f"{vmid} {copy.id}"
-        )
-
-    async def work(log: TaskLog) -> None:
-        await recoveries.use(vmid, copy, confirmed=p.source_is_off, who=who, log=log)
-
-    return Work("takeover", str(vmid), work)
 
 
 @method(
