@@ -8,8 +8,6 @@ These labels appear in the output:
 
 - "all new": every node has published since the last request, so no cached guest data can be used.
 - "few rights": the user may see a tenth of the guests, each through its own ACL entry.
-- "api-quirks": the lists of guests without and with the option ``api-quirks: clients``, in alternating
-  rounds. ``python bench/api.py --quirks [SECONDS]`` measures only this.
 - "forwarded": the first node forwards the request to the second. The request crosses two TLS connections, but
   no physical network.
 - "events": 200 clients listen to the event stream while the store changes 1,000 times a second. Whenever a
@@ -74,7 +72,6 @@ async def serve_ours(port: int, root: Path) -> None:
 
     The command ``news`` publishes new statistics for every node. The command ``changes`` writes to n01's
     store continuously for ``EVENTS_S`` seconds. The command ``create VMID`` adds a guest, and prints when.
-    The command ``quirks VALUE`` sets the option ``api-quirks``.
     """
     from memory_store import MemoryStore
 
@@ -114,10 +111,6 @@ async def serve_ours(port: int, root: Path) -> None:
                 for node in addresses:
                     await _publish(stores[0], node, list(addresses))
                 print("told", flush=True)
-                continue
-            if line.startswith("quirks "):
-                await stores[0].write("datacenter.cfg", f"api-quirks: {line.split()[1]}\n")
-                print("set", flush=True)
                 continue
             if line.startswith("create "):
                 now = time.time()
@@ -254,42 +247,6 @@ async def load_after_publish(port: int, headers: str, ours: subprocess.Popen[str
     return {"p50_ms": median(times_ms), "p99_ms": p99(times_ms)}
 
 
-async def compare_quirks(port: int, headers: str, ours: subprocess.Popen[str], seconds: float) -> None:
-    """Prints the median time of each list of guests, without and with the clients' types."""
-    assert ours.stdin and ours.stdout
-    for name in ("/cluster/resources", "/nodes/n01/qemu"):
-        rounds: dict[str, list[dict[str, float]]] = {"clients": [], "none": []}
-        for _ in range(ROUNDS):
-            for value, results in rounds.items():
-                ours.stdin.write(f"quirks {value}\n")
-                ours.stdin.flush()
-                await asyncio.to_thread(ours.stdout.readline)
-                results.append(await load(ours.pid, port, headers, PATHS[name], seconds / ROUNDS))
-        with_it, without = (
-            {key: median([each[key] for each in results]) for key in ("p50_ms", "cpu_us")}
-            for results in rounds.values()
-        )
-        show(
-            f"api-quirks {name}",
-            unit="ms, µs",
-            ours=with_it,
-            baseline=without,
-            ratio=ratio(with_it["p50_ms"], without["p50_ms"]),
-            ratio_cpu=ratio(with_it["cpu_us"], without["cpu_us"]),
-            goal="no slower",
-        )
-
-
-async def measure_quirks(seconds: float, root: Path) -> None:
-    """Starts only our server, and compares its lists without and with the option."""
-    port = free_port()
-    ours = start("--ours", str(port), str(root))
-    try:
-        await compare_quirks(port, await _login(port), ours, seconds)
-    finally:
-        ours.kill()
-
-
 async def listen(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[str, float]:
     """Measures how late ``LISTENERS`` clients receive events, in seconds, and how many they receive."""
     lags: list[float] = []
@@ -375,7 +332,6 @@ async def measure(seconds: float, root: Path) -> None:
         figures["/cluster/resources, all new"] = await load_after_publish(port, headers, ours)
         few_rights = _ticket(FEW_RIGHTS, root)
         figures["/cluster/resources, few rights"] = await load(ours.pid, port, few_rights, RESOURCES, seconds)
-        await compare_quirks(port, headers, ours, seconds)
         events = await listen(port, headers, ours)
         pss = Path(f"/proc/{ours.pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]
     finally:
@@ -432,9 +388,6 @@ def main(*arguments: str) -> None:
             asyncio.run(serve_ours(int(port), Path(root)))
         case ("--bare", port, certificate):
             asyncio.run(serve_bare(int(port), Path(certificate)))
-        case ("--quirks", *seconds):
-            with tempfile.TemporaryDirectory() as root:
-                asyncio.run(measure_quirks(float(seconds[0]) if seconds else 5.0, Path(root)))
         case _:
             with tempfile.TemporaryDirectory() as root:
                 asyncio.run(measure(float(arguments[0]) if arguments else 5.0, Path(root)))

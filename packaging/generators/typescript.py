@@ -13,7 +13,7 @@ from typing import Any
 Schema = Mapping[str, Any]
 
 _HEAD = "// `make generate` writes this file from the declarations of the API's methods. Don't edit it.\n"
-_SCALARS = {"string": "string", "integer": "number", "number": "number", "null": "null"}
+_SCALARS = {"string": "string", "integer": "number", "number": "number", "boolean": "boolean", "null": "null"}
 _OF_WARNINGS = ("warnings", "warning_causes")
 _EVENT = "Event"
 

@@ -35,6 +35,13 @@ def answer_faults(verb: str, path: str, body: object, status: int = 200) -> list
     return _faults(f"{verb} {template}", validator, body)
 
 
+def result_schema(verb: str, template: str) -> Schema:
+    """Returns the schema of a method's ``data``."""
+    answer = _document()["paths"][template][verb.lower()]["responses"]["200"]
+    schema: Schema = answer["content"]["application/json"]["schema"]["properties"]["data"]
+    return schema
+
+
 def event_faults(name: str, data: object) -> list[str]:
     """Returns one line for each difference between the data of an event and its schema."""
     component = f"{name.capitalize()}Event"

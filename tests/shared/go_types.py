@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
-from kvorum.interface.client_table import Type
-from kvorum.interface.client_types import FIELDS, places
+from client_table import TABLE, Type
 
+
+class Field(NamedTuple):
+    """A field of the table. ``steps`` lead to it from the top of an answer, or from one of its rows."""
+
+    steps: tuple[str, ...]
+    type: Type
+
+
+FIELDS = {
+    ("GET", path): [
+        Field(tuple(re.findall(r"\[\]|[^.\[]+", name)), type)
+        for type, names in answers.fields.items()
+        for name in names.split()
+    ]
+    for answers in TABLE
+    for path in answers.paths.split()
+}
+"""Maps a method's verb and path to its fields."""
 ACCEPTS: dict[Type, Callable[[Any], object]] = {
     Type.TEXT: lambda value: type(value) is str,
     Type.NOTES: lambda value: type(value) is str and not value.endswith("\n"),
@@ -27,9 +45,32 @@ def type_faults(verb: str, template: str, answer: Any) -> Iterator[str]:
     for field in FIELDS.get((verb, template), ()):
         for depth in range(1, len(field.steps) + 1):
             steps, rest = field.steps[:depth], field.steps[depth:]
-            for parent, key in places(template, answer, field._replace(steps=steps)):
-                value = parent[key]
+            for value in _values(template, answer, steps):
                 holder = list if rest[:1] == ("[]",) else dict
                 if not (type(value) is holder if rest else ACCEPTS[field.type](value)):
                     wanted = holder.__name__ if rest else field.type.name
                     yield f"{verb} {template}: {'.'.join(steps)} is {value!r}, and no {wanted}"
+
+
+def _values(template: str, answer: Any, steps: tuple[str, ...]) -> Iterator[Any]:
+    """Yields each value that an answer has of a field."""
+    for row in answer if isinstance(answer, list) else [answer]:
+        if not template.endswith("/pending"):
+            yield from _below(row, steps)
+        elif steps in ((_numbered(row["key"]),), (row["key"],)):
+            yield from (row[key] for key in ("value", "pending") if key in row)
+
+
+def _below(parent: Any, steps: tuple[str, ...]) -> Iterator[Any]:
+    step, rest = steps[0], steps[1:]
+    values = []
+    if isinstance(parent, list) and step == "[]":
+        values = parent
+    elif isinstance(parent, dict):
+        values = [value for key, value in parent.items() if step in (key, _numbered(key))]
+    for value in values:
+        yield from _below(value, rest) if rest else [value]
+
+
+def _numbered(key: str) -> str:
+    return key.rstrip(string.digits) + "#" if key[-1:].isdigit() else key

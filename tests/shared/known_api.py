@@ -19,6 +19,10 @@ _AS_OBSERVED = re.compile(
     r"GET /cluster/nextid is no integer: '\d+'|.*/pending\[\]\.(value|pending) is no string: \d"
 )
 """Matches where Proxmox VE's answers differ from its own schema. Clients read what it really sends."""
+_TEXT_FOR_CLIENTS = re.compile(
+    r".*/network\[\d*\]\.(mtu|netmask6|vlan-id|ovs_tag)|.*/lxc/.*/config\.cpulimit|.*/firewall/.*[\d}]\.pos"
+)
+"""Matches the numbers of the schema that Terraform's providers can read only as texts (client_table.py)."""
 _TYPES = {"array": list, "object": dict, "integer": int, "number": int | float, "boolean": int, "string": str}
 
 
@@ -41,10 +45,16 @@ def allowed_values(facts: Facts) -> list[str]:
     return [value for value in bounds[:1] if " " not in value]
 
 
+def is_text_for_clients(value: object, where: str) -> bool:
+    """Returns whether a value is a number's text, in a field in which the clients overrule the schema."""
+    is_numeral = isinstance(value, str) and re.fullmatch(r"\d+(\.\d+)?", value)
+    return bool(is_numeral and _TEXT_FOR_CLIENTS.fullmatch(where))
+
+
 def shape_faults(value: Any, schema: Facts, where: str) -> Iterator[str]:
     """Yields a line for each value that has the wrong type, lacks a field, or is not a known value."""
     kind = schema.get("type")
-    if value is None or kind not in _TYPES:
+    if value is None or kind not in _TYPES or is_text_for_clients(value, where):
         return
     if not isinstance(value, _TYPES[kind]) or (kind == "boolean" and value not in (0, 1)):
         if not _AS_OBSERVED.match(fault := f"{where} is no {kind}: {value!r}"):

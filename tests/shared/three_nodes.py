@@ -324,7 +324,7 @@ class Node(Peers):
             match, pairs = self.daemon.router.match(verb, path), form_fields(parameters or {})
             await match.load()
             self.daemon.caller.authorise(match, identity, pairs)
-            result, said = await self.daemon.caller.answer(match, identity, pairs, is_foreign=True)
+            result, said = await self.daemon.caller.answer(match, identity, pairs)
             if warnings is not None:
                 warnings.extend(said)
             return json.loads(to_json(plain(result.rows if isinstance(result, Page) else result)))

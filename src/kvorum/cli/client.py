@@ -68,7 +68,6 @@ class Client:
             "Host: localhost",
             "Connection: close",
             "Accept: application/json",
-            "Kvorum-Declared-Types: 1",  # so that 'api-quirks: clients' changes no command's output
         ]
         if not in_url:
             head += ["Content-Type: application/x-www-form-urlencoded", f"Content-Length: {len(body)}"]

@@ -104,6 +104,9 @@ def call(
         from kvorum.cli.ask import typed_password
 
         parsed.parameters[name] = typed_password(name)
+    if "kvorum-pos" in method.parameters and "pos" in parsed.parameters:
+        # The API ignores a new firewall rule's 'pos', because Ansible expects that. A user does not.
+        parsed.parameters.setdefault("kvorum-pos", parsed.parameters["pos"])
     if bound.get("node") == "localhost":
         bound["node"] = node
     path = "".join(f"/{quote(bound.get(p[1:-1], p))}" for p in segments(method.path))

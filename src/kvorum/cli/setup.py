@@ -218,7 +218,7 @@ def _take(client: Client, step: Step) -> bool:
         print("The cluster has a target of this name already, which stays as it is.")
         return True
     before: Any = client.call("GET", _STATE) if step.kind == "name" else None
-    answer = client.call(step.verb, step.path, step.parameters)
+    answer = client.call("POST", step.path, step.parameters)
     if isinstance(answer, str) and answer.startswith("UPID:") and follow(client, answer, done="") != OK:
         return False
     if step.kind == "name":

@@ -141,13 +141,8 @@ class Interview:
             return None
         if wanted == "create":
             name = self._ask("Name of the cluster", "home")
-            self._checked(Answers(cluster=ClusterAnswers(create=name)))
-            return ClusterAnswers(create=name, api_quirks=_until_valid(self._api_quirks))
+            return self._checked(Answers(cluster=ClusterAnswers(create=name))).cluster
         return self._checked(Answers(cluster=self._join())).cluster
-
-    def _api_quirks(self) -> bool:
-        question = "Let the API answer as Terraform, Ansible and Pulse expect (option 'api-quirks')?"
-        return self._one_of(question, ("yes", "no")) == "yes"
 
     def _join(self) -> ClusterAnswers:
         answer = self._ask("Address of a server in the cluster, or a token from 'pvecm token' there")

@@ -45,9 +45,9 @@ class RuleRow(_Rule):
 
 
 class SingleRule(_Rule):
-    """A rule as in the list. With the cluster's option 'api-quirks', its ``pos`` is a text."""
+    """A rule as in the list, but its ``pos`` is a text, as Terraform expects."""
 
-    pos: int | str
+    pos: str
 
 
 class AliasRow(_Row):

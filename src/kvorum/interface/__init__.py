@@ -29,6 +29,7 @@ from kvorum.interface.decode import Pairs, read_form, read_json
 from kvorum.interface.encode import (
     Download,
     Encoded,
+    JsonBoolean,
     Page,
     Streamed,
     ViewerFile,
@@ -77,6 +78,7 @@ __all__ = [
     "Fields",
     "GroupsGiven",
     "Identity",
+    "JsonBoolean",
     "LoggedIn",
     "Match",
     "Method",

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple, Protocol
 
-from kvorum.core import ids, loading
+from kvorum.core import ids
 from kvorum.core.error_codes import warning_line
 from kvorum.core.errors import HandledBy, KvorumError, ParameterError, PermissionDenied
 from kvorum.interface.declare import (
@@ -29,7 +29,6 @@ from kvorum.interface.permission import ROOT, authorise
 from kvorum.interface.requirements import Anyone, LoggedIn
 from kvorum.interface.router import Listing, Match, Route, Trait
 from kvorum.store import Store
-from kvorum.store.options import cluster_option
 
 NOBODY = Identity(user="nobody@none")
 """The identity of an anonymous caller, for methods that need no login. It has no privileges."""
@@ -132,13 +131,7 @@ class Caller:
         return (await self.answer(match, identity, pairs, upload)).result
 
     async def answer(
-        self,
-        match: Match,
-        identity: Identity | None,
-        pairs: Pairs,
-        upload: Upload | None = None,
-        *,
-        is_foreign: bool = False,
+        self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None = None
     ) -> Answer:
         """Call the method. If it starts a task, the result is the UPID, and the task's log has the warnings.
 
@@ -146,15 +139,10 @@ class Caller:
         client could evade a rule for VM ``100`` by writing ``0100``. ``answer`` therefore decodes the
         parameters and checks the permission again. Raises ``ParameterError``, ``PermissionDenied`` and
         whatever the method raises.
-
-        ``is_foreign`` says that the caller is not a part of Kvorum. Only such a caller's answers follow the
-        cluster's option ``api-quirks: clients``. Nodes always get the declared types.
         """
         await match.load()
-        is_foreign = is_foreign and identity is not None and identity.node is None
-        has_client_types = is_foreign and cluster_option(self._store, "api-quirks") == "clients"
         try:
-            answer = await self._call(match, identity, pairs, upload, has_client_types)
+            answer = await self._call(match, identity, pairs, upload)
         except HandledBy:
             raise  # that node records the call
         except ParameterError as error:
@@ -188,12 +176,7 @@ class Caller:
         self._auditor.note(identity or NOBODY, route.verb, path, parameters, status, outcome)
 
     async def _call(
-        self,
-        match: Match,
-        identity: Identity | None,
-        pairs: Pairs,
-        upload: Upload | None,
-        has_client_types: bool,
+        self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None
     ) -> Answer:
         target = match.target
         if isinstance(target, Listing):
@@ -209,7 +192,7 @@ class Caller:
                 if getattr(parameters, name):
                     raise PermissionDenied(f"only root can use '{name}'")
         parameters.check_objects(self._store)
-        context = Context(self._store, self._services, caller, self._authority, upload, [], has_client_types)
+        context = Context(self._store, self._services, caller, self._authority, upload)
         is_change = method.verb != "GET" and identity is not None and identity.node is None
         observers = self._services.observers if is_change else ()
         comparisons = [observer.begin(context, _named_guests(parameters)) for observer in observers]
@@ -225,16 +208,7 @@ class Caller:
             return Answer(self._tasks.start(_with_warnings(result, warnings), caller.name))
         for mark in self._services.markers if match.has(Trait.MARKED) else ():
             result = mark(context, method.path, result)
-        if has_client_types:
-            result = await _in_client_types(target, result)
         return Answer(result, warnings())
-
-
-async def _in_client_types(route: Route, result: object) -> object:
-    await loading.load("kvorum.interface.client_types")  # most clusters never need the table
-    from kvorum.interface.client_types import converted
-
-    return converted(route.verb, route.path, result)
 
 
 def _named_guests(parameters: Parameters) -> list[int]:

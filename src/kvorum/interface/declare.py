@@ -250,8 +250,6 @@ class Context:
     """The uploaded file, for a method declared with ``upload=True``."""
     warnings: list[str] = field(default_factory=list)
     """A method adds sentences here that its caller should read. They don't change the method's result."""
-    has_client_types: bool = False
-    """Whether the caller gets its answer as ``api-quirks: clients`` says. See ``client_table``."""
 
     def service(self, kind: type[S]) -> S:
         """Short for ``services.get``."""

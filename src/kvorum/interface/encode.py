@@ -1,7 +1,8 @@
 """Converts the result of a method to the JSON that existing clients expect.
 
-Booleans become 1 and 0, ``None`` is left out, and enumerations become their values. Methods return pydantic
-models, dataclasses, msgspec structs, TypedDicts or plain values, nested in any way.
+Booleans become 1 and 0, ``None`` is left out, and enumerations become their values. Only a ``JsonBoolean``
+becomes ``true`` or ``false``. Methods return pydantic models, dataclasses, msgspec structs, TypedDicts or
+plain values, nested in any way.
 """
 
 from __future__ import annotations
@@ -23,6 +24,16 @@ T = TypeVar("T")
 
 _AS_IS = frozenset({str, int, float, type(None)})
 _encoder = msgspec.json.Encoder()
+
+
+class JsonBoolean(enum.Enum):
+    """A boolean for the few fields in which clients refuse 1 and 0: ``JsonBoolean(is_running)``."""
+
+    FALSE = False
+    TRUE = True
+
+    def __bool__(self) -> bool:
+        return self.value
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +131,7 @@ def plain(value: object) -> object:
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return _object({field.name: getattr(value, field.name) for field in dataclasses.fields(value)})
     if isinstance(value, enum.Enum):
-        return plain(value.value)
+        return value.value if isinstance(value, JsonBoolean) else plain(value.value)
     if isinstance(value, str | PurePath):
         return str(value)
     if isinstance(value, Mapping):

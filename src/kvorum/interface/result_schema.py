@@ -19,7 +19,7 @@ import msgspec
 from pydantic import BaseModel
 
 from kvorum.interface.declare import Work
-from kvorum.interface.encode import Download, Encoded, Page, Streamed, ViewerFile
+from kvorum.interface.encode import Download, Encoded, JsonBoolean, Page, Streamed, ViewerFile
 
 Schema = dict[str, Any]
 
@@ -28,6 +28,7 @@ _PLAIN: Mapping[object, Schema] = {
     int: {"type": "integer"},
     float: {"type": "number"},
     bool: {"type": "integer", "enum": [0, 1]},
+    JsonBoolean: {"type": "boolean"},
     type(None): {"type": "null"},
 }
 UPID: Schema = {"type": "string", "pattern": "^UPID:", "description": "The id of the task that was started."}

@@ -40,9 +40,6 @@ def adopt(move: Move, files: ClusterFiles) -> None:
     # The cluster's own guests and nodes must not behave differently afterwards.
     is_fresh = not move.has_other_guests
     _adopt_options(move, datacenter.FILE, datacenter.FILE, _CLUSTER_OPTIONS if is_fresh else ())
-    if "api-quirks" not in OptionsFile.parse(move.edit.text(datacenter.FILE)).values:
-        command = "pvesh set /cluster/options --api-quirks clients"
-        move.plan.add(Part.NOTE, f"if you use Terraform, Ansible or Pulse, run '{command}'")
     handled = acme_domains.KEYS if _adopt_acme(move) else ()
     _adopt_options(move, node_config.path(move.old), node_config.path(move.node), _NODE_OPTIONS, handled)
 

@@ -43,7 +43,6 @@ _DEFAULTS_BY_TYPE = {
     "bridge": {"bridge-ports": "none", "bridge-stp": "off", "bridge-fd": "0", **KEEP_TAPS},
     "bond": {"bond-miimon": "100"},
 }
-_INTEGERS = frozenset({"mtu", "vlan-id", "ovs_tag"})
 _OVS = frozenset({"OVSBridge", "OVSBond", "OVSPort", "OVSIntPort"})
 
 
@@ -287,7 +286,7 @@ def _configured_row(file: Interfaces, name: str) -> Row:
     row["type"] = _type(name, row)
     options = {key: str(value) for key, value in row.items() if key.startswith("vlan-")}
     if row["type"] == "vlan" and (vlan := vlan_of(name, options)):
-        row |= {"vlan-id": vlan.tag, "vlan-raw-device": vlan.raw}
+        row |= {"vlan-id": str(vlan.tag), "vlan-raw-device": vlan.raw}
     return row
 
 
@@ -323,9 +322,8 @@ def _set_address_fields(row: Row, suffix: str, text: str) -> None:
         interface = ipaddress.ip_interface(text)
     except ValueError:
         return
-    length = interface.network.prefixlen
     row[f"address{suffix}"] = str(interface.ip)
-    row[f"netmask{suffix}"] = length if suffix else str(length)
+    row[f"netmask{suffix}"] = str(interface.network.prefixlen)
     row[f"cidr{suffix}"] = str(interface)
 
 
@@ -357,8 +355,6 @@ def merged(configured: Mapping[str, Row], kernel_rows: Iterable[Row]) -> list[Ro
             row |= {key: kernel_row[key] for key in ("active", "exists") if kernel_row.get(key)}
             if row["type"] == "unknown":
                 row["type"] = kernel_row["type"]
-            if not row.get("mtu") and kernel_row.get("mtu"):
-                row["mtu"] = kernel_row["mtu"]
         rows.append({**row, "priority": number})
     return rows
 
@@ -383,6 +379,4 @@ def _option_text(value: object) -> str:
 def _api_value(name: str, value: str) -> object:
     if name == "bridge_vlan_aware":
         return value.lower() in ("yes", "1", "on", "true")
-    if name in _INTEGERS and value.isdigit():
-        return int(value)
     return "" if name == "bridge_ports" and value == "none" else " ".join(value.split())

@@ -191,7 +191,6 @@ def _row(link: Link, number: int, host_links: list[Link], all_links: dict[int, L
         "type": _type(link),
         "active": link.up,
         "exists": True,
-        "mtu": link.mtu,
         "priority": number,
         "families": ["inet"],
         **_addresses(link),
@@ -204,7 +203,7 @@ def _row(link: Link, number: int, host_links: list[Link], all_links: dict[int, L
         if link.bond_mode < len(_BOND_MODES):
             row["bond_mode"] = _BOND_MODES[link.bond_mode]
     elif link.kind == "vlan" and link.vlan is not None:
-        row["vlan-id"] = link.vlan
+        row["vlan-id"] = str(link.vlan)
         if link.parent in all_links:
             row["vlan-raw-device"] = all_links[link.parent].name
     return row
@@ -221,7 +220,7 @@ def _addresses(link: Link) -> Row:
             row |= {
                 f"method{suffix}": "static" if first.permanent else dynamic_method,
                 f"address{suffix}": str(first.interface.ip),
-                f"netmask{suffix}": _prefix_length(first.interface),
+                f"netmask{suffix}": str(first.interface.network.prefixlen),
                 f"cidr{suffix}": str(first.interface),
             }
             if suffix:
@@ -230,12 +229,6 @@ def _addresses(link: Link) -> Row:
             if ipaddress.ip_address(gateway).version == version:
                 row.setdefault(f"gateway{suffix}", gateway)
     return row
-
-
-def _prefix_length(interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> object:
-    """Returns the length of the prefix: a string for IPv4 and a number for IPv6, as clients expect."""
-    length = interface.network.prefixlen
-    return str(length) if interface.version == 4 else length
 
 
 def _type(link: Link) -> str:

@@ -18,6 +18,8 @@ FILE = "datacenter.cfg"
 PUBLIC_OPTIONS = frozenset({"console", "consent-text", "description", "keyboard", "language", "tag-style"})
 """The options that every user may read, because the web page needs them."""
 NEXT_ID = (100, 1_000_000)
+RETIRED_OPTION = "api-quirks"
+"""Only nodes with Kvorum 0.6 obey this option. Its line stays in the file until the last one is upgraded."""
 
 _TRANSPORT = {"type": "secure|insecure", "network": "CIDR"}
 _LIMIT = "number"
@@ -68,7 +70,7 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
     ),
     "templates": (None, {"url": "URL", "key": "path"}),
     "u2f": (None, {"appid": "", "origin": ""}),
-    "user-tag-access": (None, {"user-allow": "none|list|existing|free", "user-allow-list": ""}),
+    "user-tag-access": (None, {"user-allow": "none|list|existing|free", "user-allow-list": "list"}),
     "webauthn": (None, {"allow-subdomains": "boolean", "id": "", "origin": "", "rp": ""}),
 }
 """The formats of the options whose value is a property string (``key=value,key=value``).
@@ -77,7 +79,6 @@ Each format is a pair. The first item is the default key, which applies to a val
 second item maps each key to its allowed values.
 """
 _CHOICES = {
-    "api-quirks": "none|pve|clients",
     "console": "applet|vv|html5|xtermjs",
     "fencing": "watchdog|hardware|both",
     "keyboard": (
@@ -91,6 +92,7 @@ _FREE_FORM = frozenset(
 """Options without a fixed format."""
 _TYPE_PATTERNS = {
     "": "[^,=]+",
+    "list": "[^,=]+",
     "boolean": "[01]",
     "number": r"[0-9]+(?:\.[0-9]+)?",
     "seconds": "[0-9]+",
@@ -142,6 +144,8 @@ def problems(text: str) -> tuple[Problem, ...]:
     errors, line_numbers, speller = list(file.problems), file.line_numbers, Speller()
     known_keys = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
     for key, value in file.values.items():
+        if key == RETIRED_OPTION:
+            continue
         cause = ""
         if key not in known_keys:
             similar = speller.similar(key, known_keys)
@@ -198,6 +202,7 @@ def api_types() -> dict[str, object]:
     """Returns the type of each option that ``api_options`` does not always return as text."""
     return {
         **{key: dict[str, str | bool] | str for key in _FORMATS if key != "bwlimit"},
+        "user-tag-access": dict[str, str | list[str]] | str,
         "registered-tags": list[str],
         "max_workers": int | str,
         "migration_unsecure": bool | str,
@@ -207,11 +212,13 @@ def api_types() -> dict[str, object]:
 def api_options(file: OptionsFile) -> dict[str, object]:
     """Returns the options in the API's format.
 
-    A property string (``key=value,…``) becomes a dict, with booleans as such. ``bwlimit`` and unparsable
-    values stay text.
+    A property string (``key=value,…``) becomes a dict, with booleans and lists as such. ``bwlimit`` and
+    unparsable values stay text.
     """
     result: dict[str, object] = {}
     for key, text in file.values.items():
+        if key == RETIRED_OPTION:
+            continue
         result[key] = text
         if key == "registered-tags":
             result[key] = [tag for tag in re.split(r"[;,\s]+", text) if tag]
@@ -224,15 +231,18 @@ def api_options(file: OptionsFile) -> dict[str, object]:
             try:
                 default_key, kinds = _FORMATS[key]
                 properties = property_string.parse(text, default_key)
-                result[key] = {
-                    name: property_string.boolean(value) if kinds.get(name) == "boolean" else value
-                    for name, value in properties.items()
-                }
+                result[key] = {name: _api_value(kinds.get(name), value) for name, value in properties.items()}
             except ValueError:
                 continue
     if file.description:
         result["description"] = file.description
     return result
+
+
+def _api_value(kind: str | None, text: str) -> object:
+    if kind == "list":
+        return [item for item in text.split(";") if item]
+    return property_string.boolean(text) if kind == "boolean" else text
 
 
 def _check_value(label: str, text: str, allowed: str) -> None:
@@ -254,5 +264,5 @@ def _check_value(label: str, text: str, allowed: str) -> None:
             raise ValueError(
                 f"{label}: '{text}' is not a network; write for example 198.51.100.0/24"
             ) from None
-    elif allowed and text not in allowed.split("|"):
+    elif allowed not in ("", "list") and text not in allowed.split("|"):
         raise ValueError(f"{label}: '{text}' is not one of {', '.join(allowed.split('|'))}")

@@ -52,8 +52,6 @@ from kvorum.tasks.follow import Follower
 PREFIX = "/api2/"
 METRICS = "/metrics"
 """The path that Prometheus reads."""
-DECLARED_TYPES = "Kvorum-Declared-Types"
-"""The header with which the page and the commands get the declared types, whatever ``api-quirks`` says."""
 BODY_TIMEOUT_S = 30.0
 MAX_ANONYMOUS_BODY_BYTES = 16 << 10
 """The maximum body size in bytes for a request without credentials, such as a login or a cluster join."""
@@ -208,9 +206,8 @@ class Api:
         response_format: str,
     ) -> web.StreamResponse:
         """Call a method. If it finds that another node must handle the request, forward the request."""
-        is_foreign = DECLARED_TYPES not in request.headers
         try:
-            answer = await self._caller.answer(match, identity, parameters, is_foreign=is_foreign)
+            answer = await self._caller.answer(match, identity, parameters)
         except HandledBy as other:
             return await self._hand_over(request, other, creds, identity, response_format)
         if isinstance(answer.result, Streamed):

@@ -15,6 +15,6 @@ def cluster_option(store: Store, key: str) -> str:
     return _values(file.text).get(key, "") if file is not None else ""
 
 
-@functools.lru_cache(maxsize=1)  # each request to the API asks for an option
+@functools.lru_cache(maxsize=1)
 def _values(text: str) -> Mapping[str, str]:
     return OptionsFile.parse(text).values

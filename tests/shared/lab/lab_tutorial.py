@@ -44,7 +44,7 @@ def dialogue_of(lab: Lab, example: Shown, ntfy: str = "") -> Sequence[tuple[str,
         return [("(yes/no)? ", "yes"), ("password of root@", lab.password)]
     if example.text != "pvenode setup":
         return []
-    create = [("Cluster (", "create"), ("Name of the cluster [home]", ""), ("Let the API answer", "")]
+    create = [("Cluster (", "create"), ("Name of the cluster [home]", "")]
     phone = [("Send problems to", "ntfy"), ("Topic", ""), ("Server", ntfy), ("Token", "")]
     create += phone if ntfy else [("Send problems to", "")]
     join = [

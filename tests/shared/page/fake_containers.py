@@ -55,7 +55,11 @@ async def config(request: web.Request) -> web.Response:
 
 
 async def interfaces(request: web.Request) -> web.Response:
-    address = {"ip-address": f"192.0.2.{request.match_info['vmid']}", "ip-address-type": "inet", "prefix": 24}
+    address = {
+        "ip-address": f"192.0.2.{request.match_info['vmid']}",
+        "ip-address-type": "inet",
+        "prefix": "24",
+    }
     return data([{"name": "eth0", "hwaddr": "", "hardware-address": "", "ip-addresses": [address]}])
 
 

@@ -38,7 +38,7 @@ def first_settings(vmid: int, name: str) -> Json:
         "serial0": "socket",
         "net0": "virtio=BC:24:11:5A:10:4F,bridge=vmbr0",
         "boot": "order=scsi0",
-        "description": "Serves the family's photos.\n",
+        "description": "Serves the family's photos.",
     }
 
 

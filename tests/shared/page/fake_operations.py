@@ -61,7 +61,7 @@ def _value(column: str, age: int) -> float:
     share = 0.25 + 0.1 * math.sin(age / len(column))
     if column in ("cpu", "iowait"):
         return share if column == "cpu" else share / 10
-    return share * (8 << 20 if column.startswith(("net", "disk")) else 2 * GIB)
+    return round(share * (8 << 20 if column.startswith(("net", "disk")) else 2 * GIB))
 
 
 def add_routes(app: web.Application, api: str) -> None:

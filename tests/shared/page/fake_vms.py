@@ -240,10 +240,10 @@ async def screenshot(request: web.Request) -> web.Response:
 
 async def migrate_check(request: web.Request) -> web.Response:
     _, guest = guest_of(request)
-    running = int(guest["status"] == "running")
+    running = guest["status"] == "running"
     values = [str(value) for value in details_of(request).settings.values()]
     local = [
-        {"volid": text.partition(",")[0], "cdrom": int("media=cdrom" in text), "is_unused": 0, "size": 0}
+        {"volid": text.partition(",")[0], "cdrom": "media=cdrom" in text, "is_unused": False, "size": 0}
         for text in values
         if text.startswith("local:")
     ]
@@ -254,7 +254,7 @@ async def migrate_check(request: web.Request) -> web.Response:
     }
     others = sorted(request.app[WORLD].online - {guest["node"], *refused})
     answer: Json = {"running": running, "local_disks": local, "local_resources": [], "allowed_nodes": others}
-    answer |= {"mapped-resources": [], "mapped-resource-info": {}, "has-dbus-vmstate": 0}
+    answer |= {"mapped-resources": [], "mapped-resource-info": {}, "has-dbus-vmstate": False}
     return data(answer | {"warnings": {}, "unknown": {}} | findings | {"not_allowed_nodes": refused})
 
 

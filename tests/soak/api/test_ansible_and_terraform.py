@@ -102,7 +102,6 @@ def forwarded(lab: Lab) -> Iterator[int]:
 def site(make_module_lab: Callable[[Plan], Lab], tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     cluster = Cluster(lab := make_module_lab(Plan(1)))
     cluster.run_ok(NODE, "mkdir", "-p", "/var/lib/vz/template/cache")
-    cluster.run_ok(NODE, "pvesh", "set", "/cluster/options", "--api-quirks", "clients")
     template = lab_containers.offered(cluster, templates.busybox())
     directory = start_ca(cluster, tmp_path_factory.mktemp("ca"), NODE, NODE)
     with forwarded(lab) as port:

@@ -38,7 +38,7 @@ def test_an_oddly_formatted_configuration_works_and_keeps_its_bytes(
     config = cluster.get("n1", f"/nodes/n1/qemu/{vmid}/config")
     assert isinstance(config, dict)
     assert (config["onboot"], config["cores"], config["tags"]) == (1, 1, "web")
-    assert config["description"] == "Server im Büro\u2028zweite Zeile\n"
+    assert config["description"] == "Server im Büro\u2028zweite Zeile"
     assert "line 8: unknown setting 'onbot'" in config["kvorum-trouble"]
     cluster.run_ok("n1", "qm", "start", str(vmid))
     assert cluster.status("n1", vmid) == "running"

@@ -36,7 +36,6 @@ def test_one_node_is_set_up_at_a_terminal_and_one_joins_from_a_file(make_lab) ->
         ("Name of this server", "alpha"),
         ("Cluster (", "create"),
         ("Name of the cluster", ""),
-        ("Let the API answer", ""),
         ("Send problems to", "ntfy"),
         ("Topic", ""),
         ("Server [", "http://127.0.0.1:9"),

@@ -141,11 +141,7 @@ def test_one_switch_filters_a_guest_and_nothing_else(root: Page, cluster: Served
     says(status, "The switch of net0 is off.")
 
 
-@pytest.mark.parametrize("quirks", ["clients", "pve", "none"])
-def test_rules_are_edited_and_the_deciding_one_is_marked(
-    root: Page, cluster: ServedCluster, quirks: str
-) -> None:
-    cluster.run(cluster.nodes.call("PUT", "/cluster/options", {"api-quirks": quirks}))
+def test_rules_are_edited_and_the_deciding_one_is_marked(root: Page, cluster: ServedCluster) -> None:
     write(cluster, "cluster", "[OPTIONS]\nenable: 1\n")
     write(cluster, "100", "[OPTIONS]\nenable: 1\n[RULES]\nIN ACCEPT -p tpc -dport 80 -log warning # web\n")
     card = {"net0": "virtio,bridge=vmbr0,firewall=1"}

@@ -187,20 +187,6 @@ def test_a_token_gets_its_role_and_its_secret_works(root: Page, node: Served) ->
     remove(root, "root@pam!monitoring")
 
 
-def test_a_new_tokens_dialog_leads_to_the_option_for_clients(root: Page, api: Api) -> None:
-    open_section(root, "Users and rights", "API tokens")
-    expect(dialog := add(root, "API tokens")).to_contain_text("api-quirks")
-    root.keyboard.press("Escape")
-    open_section(root, "Settings", "Options")
-    for choice in ("clients", ""):
-        root.get_by_role("region", name="General").get_by_role("button", name="Edit").click()
-        dialog.get_by_label("api-quirks").select_option(value=choice)
-        finish(root, "Save")
-        assert api("GET", "/cluster/options").get("api-quirks", "") == choice
-        shown = "as Terraform" if choice else "reference says"
-        expect(root.get_by_role("region", name="General")).to_contain_text(shown)
-
-
 def test_a_tokens_secret_is_shown_even_if_its_role_is_refused(root: Page) -> None:
     open_section(root, "Users and rights", "API tokens")
     dialog = add(root, "API tokens")

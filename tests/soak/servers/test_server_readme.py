@@ -31,7 +31,6 @@ FIRST_ANSWERS = [
     ("Give guests a network", ""),
     ("Cluster (", "create"),
     ("Name of the cluster", ""),
-    ("Let the API answer", ""),
     ("Type a name from this list", "vdb"),
     ("Type of the storage", ""),
     ("Send problems to", ""),

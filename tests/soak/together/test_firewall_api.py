@@ -356,30 +356,20 @@ async def test_a_guests_status_has_the_three_switches(three_nodes: ThreeNodes) -
     }
 
 
-async def test_only_the_quirks_ignore_a_new_rules_position_and_return_it_as_text(
-    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_only_kvorum_pos_places_a_new_rule(three_nodes: ThreeNodes) -> None:
     call = three_nodes.call
     await call("POST", f"{DC}/groups", {"group": "web"})
-    for quirks, rules, order, pos in (
-        ("none", f"{DC}/rules", "abc", 1),
-        ("pve", f"{HOST}/rules", "bac", "1"),
-        ("clients", f"{DC}/groups/web", "bac", "1"),
-    ):
-        await call("PUT", "/cluster/options", {"api-quirks": quirks})
-        for comment, place in (("a", {}), ("b", {"pos": 1}), ("c", {"kvorum-pos": 2})):
-            await call("POST", rules, {**SSH, "comment": comment, **place})
-        assert [(row["pos"], row["comment"]) for row in await call("GET", rules)] == list(enumerate(order))
-        assert (await call("GET", f"{rules}/1"))["pos"] == pos
+    for rules in (f"{DC}/rules", f"{HOST}/rules", f"{DC}/groups/web"):
+        for comment, place in (("a", {"pos": 0}), ("b", {"pos": 1}), ("c", {"pos": 2, "kvorum-pos": 2})):
+            warnings: list[str] = []
+            rule = {**SSH, "enable": 1, "comment": comment, **place}
+            await three_nodes.answer(Identity("root@pam"), "POST", rules, rule, warnings=warnings)
+            assert any("use 'kvorum-pos'" in text for text in warnings) == (comment == "b")
+        assert [(row["pos"], row["comment"]) for row in await call("GET", rules)] == list(enumerate("bac"))
+        assert (await call("GET", f"{rules}/1"))["pos"] == "1"
     await call("PUT", f"{HOST}/options", {"enable": 1, "nf_conntrack_max": 65536, "tcpflags": 1})
     for path in (f"{DC}/rules", f"{DC}/rules/1", f"{DC}/options", f"{HOST}/rules/1", f"{HOST}/options"):
         assert not list(type_faults("GET", str(template_of("GET", path)), await call("GET", path)))
-    monkeypatch.setattr(features, "FEATURES", ())
-    with pytest.raises(KvorumError, match=r"'api-quirks: clients' needs Kvorum 0\.6 on all nodes"):
-        await call("PUT", "/cluster/options", {"api-quirks": "clients"})
-    with pytest.raises(KvorumError, match=r"'api-quirks' needs Kvorum 0\.5 on all nodes"):
-        await call("PUT", "/cluster/options", {"api-quirks": "pve"})
-    await call("PUT", "/cluster/options", {"delete": "api-quirks"})
 
 
 async def test_rules_that_name_a_removed_set_keep_their_meaning(three_nodes: ThreeNodes) -> None:

@@ -11,7 +11,7 @@ import pytest
 from api_objects import KINDS, SINGLE, Client, Values
 from api_schema import answer_faults
 from generators.declarations import all_methods
-from go_types import type_faults
+from go_types import FIELDS, type_faults
 from known_api import NAME, known_methods, shape_faults
 from sample_appliance import write_ova
 from sample_vmware import write_vm
@@ -21,7 +21,6 @@ from three_nodes import ThreeNodes
 from kvorum.acme.accounts import Account
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Method, NodeOnly
-from kvorum.interface.client_types import FIELDS
 from kvorum.node.facts import Sampler
 from kvorum.store import Delete
 
@@ -197,6 +196,7 @@ class Reader:
 
     def _faults(self, method: Method, path: str, answer: Any) -> Iterator[str]:
         yield from answer_faults("GET", path, {"data": answer})
+        yield from type_faults("GET", method.path, answer)
         if known := known_methods().get(("GET", method.path)):
             yield from shape_faults(answer, known["returns"], f"GET {method.path}")
         if fields := EXPECTED.get(method.path):
@@ -204,30 +204,26 @@ class Reader:
 
 
 class GoReader(Reader):
-    """Reads what the clients in Go read, and collects the values that they would refuse."""
+    """Reads what the clients in Go read, and collects what they or the reference would refuse."""
 
     def __init__(self, cluster: ThreeNodes, examples: Examples) -> None:
         super().__init__(cluster, examples)
         self._methods = [method for method in self._methods if ("GET", method.path) in FIELDS]
 
     def _faults(self, method: Method, path: str, answer: Any) -> Iterator[str]:
-        return type_faults("GET", method.path, answer)
+        yield from answer_faults("GET", path, {"data": answer})
+        yield from type_faults("GET", method.path, answer)
 
 
-async def go_faults(cluster: ThreeNodes, examples: Examples) -> dict[str, list[str]]:
-    """Adds guests that have every setting. Returns the faults by the value of ``api-quirks``."""
+async def go_faults(cluster: ThreeNodes, examples: Examples) -> list[str]:
+    """Adds guests that have every setting, and returns the faults of the answers."""
     settings = "".join(f"{key}: {value}\n" for key, (_, value) in samples().items())
     await cluster.store.write("nodes/n1/qemu-server/110.conf", settings)
     await cluster.store.write("nodes/n1/lxc/111.conf", FULL_CONTAINER)
     examples = examples | {"qemu": [*examples["qemu"], "110"], "lxc": [*examples["lxc"], "111"]}
-    faults = {}
-    for value in ("pve", "clients"):
-        await cluster.call("PUT", "/cluster/options", {"api-quirks": value})
-        await (reader := GoReader(cluster, examples)).read_all()
-        faults[value] = list(reader.faults)
-    await cluster.call("PUT", "/cluster/options", {"delete": "api-quirks"})
+    await (reader := GoReader(cluster, examples)).read_all()
     await cluster.store.transact([Delete("nodes/n1/qemu-server/110.conf"), Delete("nodes/n1/lxc/111.conf")])
-    return faults
+    return list(reader.faults)
 
 
 async def test_every_get_fits_the_schemas_in_every_state(three_nodes: ThreeNodes) -> None:
@@ -242,8 +238,7 @@ async def test_every_get_fits_the_schemas_in_every_state(three_nodes: ThreeNodes
     await call("PUT", "/cluster/ha/rules/r100", {"type": "node-affinity", "disable": 0})
     await reader.read_all()  # Everything has run.
     refused = await go_faults(three_nodes, examples)
-    assert not refused["clients"], "\n".join(refused["clients"])
-    assert "GET /nodes/{node}/network: mtu is 1400, and no TEXT" in refused["pve"], "'pve' changes no type"
+    assert not refused, "\n".join(refused)
 
     await three_nodes["n3"].kill()
     await call("PUT", "/storage/dir100", {"disable": 0, "is_mountpoint": 1})

@@ -89,7 +89,6 @@ class Provider:
 
 @pytest.fixture
 async def provider(cluster: ThreeNodes) -> Provider:  # noqa: F811
-    await cluster.call("PUT", "/cluster/options", {"api-quirks": "clients"})
     await cluster.call("PUT", "/storage/local", {"content": "images,rootdir,import,iso"})
     return Provider(Client(cluster))
 

@@ -66,17 +66,14 @@ def test_a_typed_disk_is_erased_only_after_a_yes(server, monkeypatch, capsys) ->
     assert posts(server) == ["/kvorum/nodes/n1/setup/storage"]
 
 
-def test_only_the_interview_proposes_the_quirks_for_a_new_cluster(server, tmp_path, monkeypatch) -> None:
-    def has_set_them() -> bool:
-        changes = [(verb, path) for verb, path, _ in server.requests if verb != "GET"]
-        server.requests.clear()
-        assert ("POST", "/cluster/config") in changes
-        return ("PUT", "/cluster/options") in changes
+def test_a_new_cluster_needs_only_its_name(server, monkeypatch) -> None:
+    assert typing(monkeypatch, "", "no", "create", "", "", "", "yes") == 0
+    assert posts(server) == ["/cluster/config"]
 
-    assert typing(monkeypatch, "", "no", "create", "", "", "", "", "yes") == 0 and has_set_them()
-    assert typing(monkeypatch, "", "no", "create", "", "no", "", "", "yes") == 0 and not has_set_them()
-    assert from_file(tmp_path, '[cluster]\ncreate = "home"') == 0 and not has_set_them()
-    assert from_file(tmp_path, '[cluster]\ncreate = "home"\napi-quirks = true') == 0 and has_set_them()
+
+def test_a_file_with_the_retired_option_is_refused_before_any_change(server, tmp_path, capsys) -> None:
+    assert from_file(tmp_path, '[cluster]\ncreate = "home"\napi-quirks = true') == 255
+    assert "remove the key 'api-quirks', because" in capsys.readouterr().err and posts(server) == []
 
 
 def test_an_interrupted_interview_changes_nothing(server, monkeypatch, capsys) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.cli.client import Client
 from kvorum.cli.failures import UsageFailure
-from kvorum.cli.pvesh import NoSuchHandler, listing, usage
+from kvorum.cli.pvesh import NoSuchHandler, call, listing, usage
 from kvorum.cli.table import Table
 
 NOWHERE = Client(Path("/nonexistent"))
@@ -28,3 +28,15 @@ def test_directories_are_listed_as_readable() -> None:
     assert "Dr---  cluster" in lines
     assert "Dr---  nodes" in lines
     assert "-r---  version" in lines
+
+
+@pytest.mark.parametrize(
+    "path", ["/cluster/firewall/rules", "/cluster/firewall/groups/web", "/nodes/n1/lxc/100/firewall/rules"]
+)
+@pytest.mark.parametrize(("options", "sent"), [("--pos 2", "2"), ("--pos 2 --kvorum-pos 3", "3"), ("", None)])
+def test_a_new_firewall_rule_goes_where_pos_says(api, path: str, options: str, sent: object) -> None:
+    api.answer(f"POST {path}", None)
+    words = [path, "--type", "in", "--action", "DROP", *options.split()]
+    call(Table.load(), Client(api.socket), "create", words, "n1")
+    ((_, _, parameters),) = api.requests
+    assert dict(parameters).get("kvorum-pos") == sent

@@ -20,6 +20,7 @@ from stream_server import ConnectionHandler, unix_server
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.vm_config import VmConfig
+from kvorum.interface import JsonBoolean
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.vm.methods.agent import (
     CommandParameters,
@@ -279,7 +280,7 @@ async def test_files_are_read_in_pieces_and_written(tmp_path: Path) -> None:
         part = await file_read(
             ctx, ReadParameters(node="n1", vmid=100, file="/etc/hostname", count=3, offset=2)
         )
-        assert part == {"content": "est", "bytes-read": 3, "truncated": True}
+        assert part == {"content": "est", "bytes-read": 3, "truncated": JsonBoolean.TRUE}
         await file_write(ctx, WriteParameters(node="n1", vmid=100, file="/tmp/a", content="text"))
         assert guest.files["/tmp/a"] == b"text"
 

@@ -223,7 +223,7 @@ async def test_a_snapshot_is_shown_with_its_own_description_and_other_sections_a
         params = reading.ReadParameters(node="n1", vmid=100, snapshot=snapshot)
         return (await reading.read(world.context, params)).get("description")
 
-    assert [await read_config(name) for name in (None, "one", "two")] == ["now\n", "then\n", None]
+    assert [await read_config(name) for name in (None, "one", "two")] == ["now", "then", None]
     for name in ("PENDING", "special:cloudinit"):
         with pytest.raises(GuestError, match=f"snapshot '{name}' does not exist"):
             await read_config(name)

@@ -86,7 +86,6 @@ async def test_the_plan_names_each_container_that_will_not_start() -> None:
     assert "the firewall rules of guests: 100, 202" in plan[Part.ADOPTED]
     assert new.text("firewall/cluster.fw") and new.text("firewall/consent") == "awaited\n"
     assert "the firewall stays off until" in plan[Part.NOTE]
-    assert "--api-quirks clients" in plan[Part.NOTE] and "api-quirks" not in new.text("datacenter.cfg")
     assert "containers: 200, 201, 202" in plan[Part.ADOPTED] and "CT 200" not in plan[Part.NOTE]
     for text in (
         "201.conf line 2: lxc.unknown",

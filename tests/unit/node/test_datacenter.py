@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,8 +15,9 @@ from pydantic import ValidationError
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.guests.registry import config_path
-from kvorum.interface import NoParameters
+from kvorum.interface import NoParameters, read_json
 from kvorum.node import wake
+from kvorum.node.datacenter import problems
 from kvorum.node.methods import datacenter, index, jobs, status
 from kvorum.node.methods.datacenter import Options
 from kvorum.node.methods.index import NextId
@@ -203,6 +205,23 @@ async def test_the_patient_timing_waits_for_the_upgrade_of_all_nodes(monkeypatch
     assert (await datacenter.read_options(ctx, NoParameters()))["ha"] == {"timing": "patient"}
 
 
+async def test_the_option_that_only_0_6_obeys_stays_in_the_file_and_is_no_error() -> None:
+    ctx = context()
+    await ctx.store.write("datacenter.cfg", "api-quirks: clients\n")
+    await datacenter.set_options(ctx, Options(keyboard="de"))
+    file = ctx.store.read("datacenter.cfg")
+    assert file is not None and "api-quirks: clients\n" in file.text and not problems(file.text)
+    assert await datacenter.read_options(ctx, NoParameters()) == {"keyboard": "de"}
+
+
+async def test_the_allowed_tags_are_a_list_that_can_be_sent_back() -> None:
+    ctx = context()
+    await datacenter.set_options(ctx, Options.model_validate({"user-tag-access": "user-allow-list=a;b"}))
+    options = await datacenter.read_options(ctx, NoParameters())
+    assert options == {"user-tag-access": {"user-allow-list": ["a", "b"]}}
+    assert read_json(json.dumps(options).encode()) == [("user-tag-access", "user-allow-list=a;b")]
+
+
 def test_a_refusal_leaves_the_option_s_name_to_the_answer() -> None:
     with pytest.raises(ValueError, match="error, '1' is not one of"):
-        Options.model_validate({"api-quirks": "1"})
+        Options.model_validate({"console": "1"})

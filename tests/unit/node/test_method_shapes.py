@@ -69,7 +69,7 @@ error shows the fingerprint for the administrator to compare.
 """
 BEYOND = {
     ("GET", "/nodes/{node}/ceph/status"): {"kvorum-storage"},
-    ("PUT", "/cluster/options"): {"api-quirks", "templates"},
+    ("PUT", "/cluster/options"): {"templates"},
     ("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}"): {"force"},
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},

@@ -35,7 +35,7 @@ def test_a_bridge_has_its_ports_without_the_guests_and_its_addresses() -> None:
     (bridge,) = [row for row in rows(LINKS) if row["iface"] == "vmbr0"]
     assert (bridge["type"], bridge["bridge_ports"], bridge["bridge_vlan_aware"]) == ("bridge", "eth0", True)
     assert (bridge["method"], bridge["cidr"], bridge["netmask"]) == ("static", "198.51.100.5/25", "25")
-    assert (bridge["address6"], bridge["netmask6"]) == ("2001:db8::5", 64)
+    assert (bridge["address6"], bridge["netmask6"]) == ("2001:db8::5", "64")
     assert (bridge["gateway"], bridge["gateway6"]) == ("198.51.100.1", "2001:db8::1")
     assert bridge["families"] == ["inet", "inet6"]
 
@@ -46,7 +46,7 @@ def test_the_nodes_own_interfaces_are_listed_by_name() -> None:
     assert (by_name["eth1"]["method"], by_name["eth0"]["method"]) == ("dhcp", "manual")
     assert (by_name["bond0"]["slaves"], by_name["bond0"]["bond_mode"]) == ("eth2", "802.3ad")
     vlan = by_name["vmbr0.7"]
-    assert (vlan["vlan-id"], vlan["vlan-raw-device"], vlan["active"]) == (7, "vmbr0", False)
+    assert (vlan["vlan-id"], vlan["vlan-raw-device"], vlan["active"]) == ("7", "vmbr0", False)
 
 
 def test_any_bridge_is_every_kind_of_bridge() -> None:

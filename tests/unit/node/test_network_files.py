@@ -82,4 +82,7 @@ def test_lists_have_one_separator(between: str) -> None:
 def test_the_tag_and_the_device_of_a_vlan_may_be_in_its_name() -> None:
     text = "iface eno1.50 inet manual\niface vlan20 inet manual\n\tvlan-raw-device eno1\n"
     rows = configured_rows(Interfaces.parse(text))
-    assert [(row["vlan-id"], row["vlan-raw-device"]) for row in rows.values()] == [(50, "eno1"), (20, "eno1")]
+    assert [(row["vlan-id"], row["vlan-raw-device"]) for row in rows.values()] == [
+        ("50", "eno1"),
+        ("20", "eno1"),
+    ]

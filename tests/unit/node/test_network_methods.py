@@ -125,7 +125,7 @@ async def test_ipv6_has_a_stanza_of_its_own_and_goes_with_its_address(ctx: Conte
     )
     assert "iface vmbr0 inet6 static\n\tgateway 2001:db8::1\n\taddress 2001:db8::5/64\n" in pending(file)
     rows, _ = await listing(ctx)
-    assert rows["vmbr0"]["families"] == ["inet", "inet6"] and rows["vmbr0"]["netmask6"] == 64
+    assert rows["vmbr0"]["families"] == ["inet", "inet6"] and rows["vmbr0"]["netmask6"] == "64"
     await network.update(
         ctx, ChangedInterface(node="n1", iface="vmbr0", type="bridge", delete="cidr6,gateway6")
     )

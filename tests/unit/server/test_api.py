@@ -16,7 +16,6 @@ from kvorum.cli.client import Client
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.server import pveproxy
-from kvorum.server.api import DECLARED_TYPES
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster
@@ -313,18 +312,15 @@ async def test_peers_errors_come_back_as_they_were(cluster: "Cluster") -> None:
         await peers.call("nowhere", "GET", "/version")
 
 
-async def test_the_clients_types_reach_neither_commands_nor_the_page(cluster: "Cluster") -> None:
+async def test_programs_and_commands_get_the_same_types(cluster: "Cluster") -> None:
     for node in (cluster.n1, cluster.n2):
-        await node.store.write("datacenter.cfg", "api-quirks: clients\n")
-        await node.store.write("nodes/n2/lxc/100.conf", "cpulimit: 2\n")
+        await node.store.write("nodes/n2/lxc/100.conf", "cpulimit: 2.0\n")
     path, login = "/nodes/n2/lxc/100/config", await cluster.login()
-    for headers, limit in ((login, "2"), ({**login, DECLARED_TYPES: "1"}, 2)):
-        async with cluster.client.get(f"{cluster.n1.url}/api2/json{path}", headers=headers) as answer:
-            assert answer.status == 200, answer.reason
-            assert (await answer.json())["data"]["cpulimit"] == limit
+    async with cluster.client.get(f"{cluster.n1.url}/api2/json{path}", headers=login) as answer:
+        assert answer.status == 200, answer.reason
+        by_program = (await answer.json())["data"]
     by_command = await asyncio.to_thread(Client(cluster.n1.paths.daemon_socket).call, "GET", path)
-    assert by_command["cpulimit"] == 2
-    assert DECLARED_TYPES in (Path(__file__).parents[3] / "ui/src/api/client.ts").read_text()
+    assert by_command == by_program and by_program["cpulimit"] == "2"
 
 
 async def test_socket_clients_are_root_but_pveproxy_alone_is_not_trusted(cluster: "Cluster") -> None:

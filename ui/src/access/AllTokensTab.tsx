@@ -195,9 +195,7 @@ function AddDialog({ cluster, owners, onCreated, onClose }: AddProps) {
       ]}
       save={save}
       onClose={onClose}
-    >
-      <p className="kv-quiet">{t.account.quirks}</p>
-    </FormDialog>
+    />
   );
 }
 

@@ -88,7 +88,6 @@ export function TokensTab({ user }: { user: string }) {
           isChecked={privsep}
           onChange={(_, checked) => setPrivsep(checked)}
         />
-        <p className="kv-quiet">{t.account.quirks}</p>
         <div>
           <Button type="submit" size="sm" isLoading={working} isDisabled={working || tokenid === ""}>
             {t.account.addToken}

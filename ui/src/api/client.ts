@@ -211,8 +211,7 @@ async function send(verb: Verb, path: string, form: URLSearchParams, format = "j
     method: verb,
     credentials: "same-origin",
     cache: "no-store",
-    // Without this header, the cluster's option "api-quirks: clients" changes the types of some fields.
-    headers: { "Kvorum-Declared-Types": "1", ...(isGet ? {} : csrfHeaders()) },
+    headers: isGet ? {} : csrfHeaders(),
     signal: AbortSignal.timeout(isGet ? DEADLINE_MS.read : DEADLINE_MS.write),
   };
   if (!isGet) request.body = form;

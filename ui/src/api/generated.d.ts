@@ -512,7 +512,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
-      pos: number | string;
+      pos: string;
     };
   };
   "PUT /cluster/firewall/groups/{}/{}": { data: null };
@@ -615,7 +615,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
-      pos: number | string;
+      pos: string;
     };
   };
   "PUT /cluster/firewall/rules/{}": { data: null };
@@ -1175,7 +1175,6 @@ export interface Answers {
   "POST /cluster/notifications/targets/{}/test": { data: null };
   "GET /cluster/options": {
     data: {
-      "api-quirks"?: string;
       bwlimit?: string;
       "consent-text"?: string;
       console?: string;
@@ -1198,7 +1197,7 @@ export interface Answers {
       "tag-style"?: { [key: string]: string | 0 | 1 } | string;
       templates?: { [key: string]: string | 0 | 1 } | string;
       u2f?: { [key: string]: string | 0 | 1 } | string;
-      "user-tag-access"?: { [key: string]: string | 0 | 1 } | string;
+      "user-tag-access"?: { [key: string]: string | Array<string> } | string;
       webauthn?: { [key: string]: string | 0 | 1 } | string;
       "kvorum-trouble"?: string;
     };
@@ -3346,7 +3345,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
-      pos: number | string;
+      pos: string;
     };
   };
   "PUT /nodes/{}/firewall/rules/{}": { data: null };
@@ -3395,6 +3394,7 @@ export interface Answers {
   "GET /nodes/{}/lxc/{}/config": {
     data: {
       digest: string;
+      cpulimit?: string;
       description?: string;
       "kvorum-trouble"?: string;
       lxc?: Array<Array<string>>;
@@ -3535,7 +3535,7 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
-      pos: number | string;
+      pos: string;
     };
   };
   "PUT /nodes/{}/lxc/{}/firewall/rules/{}": { data: null };
@@ -3546,17 +3546,17 @@ export interface Answers {
       "hardware-address": string;
       inet?: string;
       inet6?: string;
-      "ip-addresses": Array<{ "ip-address": string; "ip-address-type": string; prefix: number }>;
+      "ip-addresses": Array<{ "ip-address": string; "ip-address-type": string; prefix: string }>;
     }>;
   };
   "GET /nodes/{}/lxc/{}/migrate": {
     data: {
-      running: 0 | 1;
-      local_disks: Array<{ volid: string; cdrom: 0 | 1; is_unused: 0 | 1; size: number }>;
+      running: boolean;
+      local_disks: Array<{ volid: string; cdrom: boolean; is_unused: boolean; size: number }>;
       local_resources: Array<string>;
       "mapped-resources": Array<string>;
       "mapped-resource-info": { [key: string]: { name: string } };
-      "has-dbus-vmstate": 0 | 1;
+      "has-dbus-vmstate": boolean;
       warnings?: {
         [key: string]: Array<{
           code: string;
@@ -3702,16 +3702,16 @@ export interface Answers {
       comments6?: string;
       gateway?: string;
       gateway6?: string;
-      mtu?: number | string;
+      mtu?: string;
       netmask?: string;
-      netmask6?: number;
+      netmask6?: string;
       ovs_bonds?: string;
       ovs_bridge?: string;
       ovs_options?: string;
       ovs_ports?: string;
-      ovs_tag?: number | string;
+      ovs_tag?: string;
       slaves?: string;
-      "vlan-id"?: number | string;
+      "vlan-id"?: string;
       "vlan-raw-device"?: string;
       priority: number;
       families: Array<string>;
@@ -3728,10 +3728,98 @@ export interface Answers {
   "POST /nodes/{}/network": { data: null };
   "PUT /nodes/{}/network": { data: string };
   "DELETE /nodes/{}/network/{}": { data: null };
+  "GET /nodes/{}/network/{}": {
+    data: {
+      iface: string;
+      type: string;
+      address?: string;
+      address6?: string;
+      autostart?: 0 | 1;
+      "bond-primary"?: string;
+      bond_mode?: string;
+      bond_xmit_hash_policy?: string;
+      bridge_ports?: string;
+      bridge_vids?: string;
+      bridge_vlan_aware?: 0 | 1;
+      cidr?: string;
+      cidr6?: string;
+      comments?: string;
+      comments6?: string;
+      gateway?: string;
+      gateway6?: string;
+      mtu?: string;
+      netmask?: string;
+      netmask6?: string;
+      ovs_bonds?: string;
+      ovs_bridge?: string;
+      ovs_options?: string;
+      ovs_ports?: string;
+      ovs_tag?: string;
+      slaves?: string;
+      "vlan-id"?: string;
+      "vlan-raw-device"?: string;
+      priority: number;
+      families: Array<string>;
+      active?: 0 | 1;
+      exists?: 0 | 1;
+      method?: string;
+      method6?: string;
+      options?: Array<string>;
+      options6?: Array<string>;
+    };
+  };
   "PUT /nodes/{}/network/{}": { data: null };
   "POST /nodes/{}/qemu": { data: string };
   "DELETE /nodes/{}/qemu/{}": { data: string };
+  "GET /nodes/{}/qemu/{}/agent/exec-status": {
+    data: {
+      exited: 0 | 1;
+      exitcode?: number;
+      signal?: number;
+      "out-data"?: string;
+      "err-data"?: string;
+      "out-truncated"?: 0 | 1;
+      "err-truncated"?: boolean;
+    };
+  };
+  "GET /nodes/{}/qemu/{}/agent/file-read": {
+    data: { content: string; "bytes-read": number; truncated?: boolean };
+  };
   "POST /nodes/{}/qemu/{}/agent/file-write": { data: null };
+  "GET /nodes/{}/qemu/{}/agent/get-memory-blocks": {
+    data: {
+      result: Array<{
+        "phys-index": number;
+        online: boolean;
+        "can-offline"?: boolean;
+        [key: string]: unknown;
+      }>;
+    };
+  };
+  "GET /nodes/{}/qemu/{}/agent/get-vcpus": {
+    data: {
+      result: Array<{
+        "logical-id": number;
+        online: boolean;
+        "can-offline"?: boolean;
+        [key: string]: unknown;
+      }>;
+    };
+  };
+  "GET /nodes/{}/qemu/{}/agent/info": {
+    data: {
+      result: {
+        version: string;
+        supported_commands: Array<{
+          name: string;
+          enabled: boolean;
+          "success-response": boolean;
+          [key: string]: unknown;
+        }>;
+        [key: string]: unknown;
+      };
+    };
+  };
   "GET /nodes/{}/qemu/{}/agent/network-get-interfaces": {
     data: {
       result: Array<{
@@ -3896,18 +3984,18 @@ export interface Answers {
       sport?: string;
       log?: string;
       ipversion?: number;
-      pos: number | string;
+      pos: string;
     };
   };
   "PUT /nodes/{}/qemu/{}/firewall/rules/{}": { data: null };
   "GET /nodes/{}/qemu/{}/migrate": {
     data: {
-      running: 0 | 1;
-      local_disks: Array<{ volid: string; cdrom: 0 | 1; is_unused: 0 | 1; size: number }>;
+      running: boolean;
+      local_disks: Array<{ volid: string; cdrom: boolean; is_unused: boolean; size: number }>;
       local_resources: Array<string>;
       "mapped-resources": Array<string>;
       "mapped-resource-info": { [key: string]: { name: string } };
-      "has-dbus-vmstate": 0 | 1;
+      "has-dbus-vmstate": boolean;
       warnings?: {
         [key: string]: Array<{
           code: string;

@@ -45,7 +45,11 @@ test("a target that the server refuses shows the server's reason", () => {
   ]);
 });
 
-test("a CD drive does not count as a local disk", () => {
-  const disk = { volid: "local:1", cdrom: 0, is_unused: 0, size: 1 } as const;
-  expect(localDisks({ local_disks: [disk, { ...disk, volid: "none", cdrom: 1 }] })).toEqual(["local:1"]);
+test.each([
+  [true, false],
+  [1, 0], // from a node with 0.6
+])("a CD drive (%s) does not count as a local disk", (yes, no) => {
+  const disk = { volid: "local:1", cdrom: no as boolean, is_unused: no as boolean, size: 1 };
+  const drive = { ...disk, volid: "none", cdrom: yes as boolean };
+  expect(localDisks({ local_disks: [disk, drive] })).toEqual(["local:1"]);
 });

@@ -232,8 +232,6 @@ export const de: Dictionary = {
     privsep: "Eigene Rechte",
     privsepText: "Das Token darf nur, was Sie ihm erlauben. Sonst darf es alles, was sein Benutzer darf.",
     addToken: "Token hinzufügen",
-    quirks:
-      "Terraform, Ansible und Pulse brauchen die Cluster-Option „api-quirks“. Ein Administrator setzt sie unter Einstellungen → Optionen.",
     secretOf: (name) => `Geheimnis von ${name}`,
     secret: "Geheimnis",
     present: "Aktuelles Passwort",

@@ -187,10 +187,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
       static: "nach konfigurierten Ressourcen",
       dynamic: "nach genutzten Ressourcen",
     },
-    quirks: { clients: "passend für Terraform, Ansible und Pulse", pve: "nur Firewall-Regeln anpassen" },
-    noQuirks: "wie in der API-Referenz",
     labels: {
-      "api-quirks": "Antworten der API (api-quirks)",
       email_from: "Absender von E-Mails",
       http_proxy: "HTTP-Proxy",
       mac_prefix: "Präfix der MAC-Adressen",

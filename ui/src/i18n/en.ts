@@ -226,8 +226,6 @@ export const en = {
     privsepText:
       "The token can do only what you grant to it. Otherwise it can do everything that its user can.",
     addToken: "Add token",
-    quirks:
-      "Terraform, Ansible and Pulse need the cluster's option “api-quirks”. An administrator sets it under Settings → Options.",
     secretOf: (name: string) => `Secret of ${name}`,
     secret: "Secret",
     present: "Current password",

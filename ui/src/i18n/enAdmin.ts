@@ -185,10 +185,7 @@ export const enAdmin = {
       static: "by configured CPU and memory",
       dynamic: "by used CPU and memory",
     },
-    quirks: { clients: "as Terraform, Ansible and Pulse expect", pve: "adapt only the firewall's rules" },
-    noQuirks: "as the API's reference says",
     labels: {
-      "api-quirks": "Answers of the API (api-quirks)",
       email_from: "Sender of e-mails",
       http_proxy: "HTTP proxy",
       mac_prefix: "Prefix of MAC addresses",

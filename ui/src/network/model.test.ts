@@ -17,7 +17,6 @@ const BRIDGE: InterfaceRow = {
   cidr: "192.0.2.5/24",
   gateway: "192.0.2.1",
   bridge_ports: "eno1",
-  mtu: 1500,
   comments: "lab\n",
 };
 
@@ -48,6 +47,17 @@ describe("a new interface", () => {
 });
 
 describe("a change", () => {
+  it("can remove a configured MTU of 1500", () => {
+    const row = { ...BRIDGE, mtu: "1500" };
+    expect(updateParameters({ ...formOf(row), mtu: "" }, row).delete).toBe("mtu");
+  });
+
+  it("reads the numbers of a node with 0.6, and does not configure its default MTU", () => {
+    const formWith = (numbers: object) => formOf({ ...BRIDGE, ...numbers });
+    expect(formWith({ mtu: 9000, "vlan-id": 7 })).toMatchObject({ mtu: "9000", "vlan-id": "7" });
+    expect(formWith({ mtu: 1500 }).mtu).toBe("");
+  });
+
   it("deletes emptied settings", () => {
     const form = { ...formOf(BRIDGE), cidr: "", gateway: "", autostart: false, mtu: "9000" };
     expect(updateParameters(form, BRIDGE)).toEqual({
@@ -69,7 +79,7 @@ describe("a change", () => {
 
 it("an interface's components and addresses are described", () => {
   expect(componentsText({ iface: "vmbr0.5", type: "vlan" })).toBe("vmbr0 · 5");
-  expect(componentsText({ iface: "store", type: "vlan", "vlan-id": 7, "vlan-raw-device": "eno1" })).toBe(
+  expect(componentsText({ iface: "store", type: "vlan", "vlan-id": "7", "vlan-raw-device": "eno1" })).toBe(
     "eno1 · 7",
   );
   expect(componentsText({ iface: "bond0", type: "bond", slaves: "eno1 eno2", bond_mode: "802.3ad" })).toBe(

@@ -76,8 +76,8 @@ export function formOf(row: InterfaceRow): InterfaceForm {
     ...(texts as unknown as InterfaceForm),
     iface: row.iface,
     type: row.type,
-    // An MTU of 1500 is the kernel's default, so the field stays empty.
-    mtu: row.type === "unknown" || row.mtu === 1500 ? "" : text("mtu"),
+    // Kvorum 0.6 reports the kernel's default as a number. Saving the form must not configure it.
+    mtu: Object.is(row.mtu, 1500) ? "" : text("mtu"),
     autostart: isOn(row.autostart),
     bridge_vlan_aware: isOn(row.bridge_vlan_aware),
   };

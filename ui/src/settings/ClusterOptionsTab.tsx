@@ -46,7 +46,6 @@ function topicsOf({ options: o }: AdminText): Topic[] {
         field("mac_prefix", "BC:24:11"),
         field("next-id.lower", "100", "whole"),
         field("next-id.upper", "1000000", "whole"),
-        choice("api-quirks", o.quirks, o.noQuirks),
         field("description", o.notSet, "lines"),
       ],
     },

@@ -36,7 +36,7 @@ bound | renew)
 esac
 """
 
-Address = TypedDict("Address", {"ip-address": str, "ip-address-type": str, "prefix": int})
+Address = TypedDict("Address", {"ip-address": str, "ip-address-type": str, "prefix": str})
 Interface = TypedDict(
     "Interface",
     {
@@ -179,7 +179,7 @@ def _interface(link: dict[str, Any]) -> Interface:
         "ip-addresses": [],
     }
     for entry in addresses:
-        family, address, prefix = entry["family"], entry["local"], entry["prefixlen"]
+        family, address, prefix = entry["family"], entry["local"], str(entry["prefixlen"])
         interface["ip-addresses"].append({"ip-address": address, "ip-address-type": family, "prefix": prefix})
         if family == "inet":
             interface.setdefault("inet", f"{address}/{prefix}")

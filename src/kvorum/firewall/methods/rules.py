@@ -15,7 +15,6 @@ from kvorum.firewall.resolve import Names
 from kvorum.firewall.rows import RuleRow, SingleRule
 from kvorum.firewall.rule_lines import FLAGS
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, TextList, method
-from kvorum.store.options import cluster_option
 
 _PLACES = (CLUSTER, GROUP, HOST, *GUESTS)
 _Type = Literal["in", "out", "forward", "group"]
@@ -52,13 +51,10 @@ class NewRule(RuleFields):
     type: _Type = Field(description=_TYPE)
     action: str = Field(min_length=2, max_length=20, description=_ACTION)
     pos: int = Field(
-        0,
-        ge=0,
-        description="The new rule's position. The first rule has 0. With the cluster's option "
-        "'api-quirks', this is ignored.",
+        0, ge=0, description="Is ignored, as in Proxmox VE: use 'kvorum-pos'. pvesh sends it as 'kvorum-pos'."
     )
     exact_pos: int | None = Field(
-        None, alias="kvorum-pos", ge=0, description="Like 'pos', but never ignored."
+        None, alias="kvorum-pos", ge=0, description="The new rule's position. Default: 0, which is the top."
     )
 
 
@@ -87,11 +83,6 @@ class MacroRow(TypedDict):
     definition: str
 
 
-def _has_quirks(call: Call) -> bool:
-    """Ansible expects a new rule on top, whatever its ``pos``. Terraform reads one rule's ``pos`` as text."""
-    return cluster_option(call.ctx.store, "api-quirks") in ("pve", "clients")
-
-
 @at(_PLACES, "GET", "/rules")
 def list_rules(call: Call, p: NoParameters) -> list[RuleRow]:
     """List the firewall rules of {owner}."""
@@ -103,19 +94,17 @@ def get_rule(call: Call, p: Position) -> SingleRule:
     """Get a firewall rule of {owner}."""
     edits.rule_at(document := call.document, call.group, p.pos)
     row = rows.rules(document, call.group, call.target.names(call.read))[p.pos]
-    return {**row, "pos": str(p.pos) if _has_quirks(call) else p.pos}
+    return {**row, "pos": str(p.pos)}
 
 
 @at(_PLACES, "POST", "/rules")
 async def create_rule(call: Call, p: NewRule) -> None:
     """Add a firewall rule to {owner}."""
     fields = {"enable": "0", **p.fields()}
-    pos = p.exact_pos if p.exact_pos is not None else 0 if _has_quirks(call) else p.pos
+    pos = p.exact_pos or 0  # Ansible sends 'pos', but expects the rule on top, and moves it from there
     await call.change(lambda file, names: edits.add_rule(file, call.group, names, fields, pos, p.digest))
-    if p.exact_pos is None and pos != p.pos:
-        call.ctx.warnings.append(
-            "the new rule is on top, because 'api-quirks' ignores 'pos'; use 'kvorum-pos'"
-        )
+    if p.exact_pos is None and p.pos:
+        call.ctx.warnings.append("the new rule is on top, because 'pos' is ignored; use 'kvorum-pos'")
     if p.enable is None:
         call.ctx.warnings.append("the new rule is disabled; set 'enable' to 1 to put it in force")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from functools import partial
 
 from kvorum.core.guest_types import GuestType
@@ -42,7 +43,8 @@ _OPTIONS = {
     "arch": choice("amd64", "i386", "arm64", "armhf", "riscv32", "riscv64"),
     "cmode": choice("shell", "console", "tty"),
     "cores": integer(1, 8192),
-    "cpulimit": number(0, 8192),
+    # Telmate's provider crashes unless the API shows this number as a text.
+    "cpulimit": replace(number(0, 8192), show=lambda text: str(float(text)).removesuffix(".0")),
     "cpuunits": integer(0, 500_000),
     "entrypoint": TEXT,
     "env": Option(

@@ -10,7 +10,7 @@ from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
 from kvorum.core import property_string
-from kvorum.core.features import API_QUIRKS, CLIENT_TYPES, PATIENT_TIMING
+from kvorum.core.features import PATIENT_TIMING
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import (
     Context,
@@ -52,15 +52,6 @@ class _Checked:
 
 
 class Options(Parameters):
-    api_quirks: Annotated[str, _Checked("api-quirks")] | None = Field(
-        None,
-        alias="api-quirks",
-        description=(
-            "With 'clients', the API answers as Terraform, Ansible, go-proxmox and Pulse expect: some fields "
-            "have other types than this reference says, and a new firewall rule's 'pos' is ignored. 'pve' "
-            "changes only the rules' 'pos'. Default: 'none'."
-        ),
-    )
     bwlimit: Annotated[str, _Checked("bwlimit")] | None = Field(
         None,
         description=(
@@ -189,8 +180,6 @@ async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
-    if p.api_quirks:
-        await need_feature(ctx.store, CLIENT_TYPES if p.api_quirks == "clients" else API_QUIRKS)
     if p.ha and property_string.parse(p.ha).get("timing") == "patient":
         await need_feature(ctx.store, PATIENT_TIMING)
     if p.templates:

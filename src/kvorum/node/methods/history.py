@@ -94,7 +94,11 @@ class Picture(TypedDict):
 
 
 NodeSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(NODE.columns, float))]
-GuestSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(GUEST.columns, float))]
+_WHOLE = ("maxcpu", "maxmem", "disk", "maxdisk")
+"""The columns of a guest in which clients refuse a number with a point."""
+GuestSample = Annotated[
+    Row, Fields({"time": int}, dict.fromkeys(GUEST.columns, float), dict.fromkeys(_WHOLE, int))
+]
 StorageSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(STORAGE.columns, float))]
 
 
@@ -107,13 +111,13 @@ async def node(ctx: Context, p: NodeRrdQuery) -> list[NodeSample]:
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
 async def guest(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
     """Get the history of a VM's CPU, memory, disk and network usage."""
-    return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
+    return await _guest_samples(ctx, p)
 
 
 @method("GET", "/nodes/{node}/lxc/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
 async def container(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
     """Get the history of a container's CPU, memory, disk and network usage."""
-    return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
+    return await _guest_samples(ctx, p)
 
 
 @method(
@@ -156,6 +160,14 @@ async def take_over(ctx: Context, p: GuestHistory) -> None:
     except ValueError:
         raise ParameterError({"database": "is not in base64"}) from None
     await ctx.service(Recorder).merge(str(p.vmid), p.identity, data)
+
+
+async def _guest_samples(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
+    rows = await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
+    return [
+        row | {name: round(value) for name in _WHOLE if isinstance(value := row.get(name), float)}
+        for row in rows
+    ]
 
 
 async def _picture(

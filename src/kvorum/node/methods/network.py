@@ -339,7 +339,10 @@ InterfaceRow = Annotated[
             "method6": str | None,
             "options": list[str] | None,
             "options6": list[str] | None,
-            "netmask6": int | None,
+            "mtu": str | None,
+            "netmask6": str | None,
+            "vlan-id": str | None,
+            "ovs_tag": str | None,
             "bridge_ports": str | None,
             "slaves": str | None,
             "ovs_bonds": str | None,
@@ -349,7 +352,10 @@ InterfaceRow = Annotated[
         hidden=("node", "delete", "digest"),
     ),
 ]
-"""An interface's settings and state."""
+"""An interface's settings and state.
+
+``mtu`` is only the configured one, because Terraform would plan to remove an MTU that nobody has set.
+"""
 
 
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
@@ -381,7 +387,7 @@ def _vnet_rows(ctx: Context) -> list[Row]:
 
 
 @method("GET", "/nodes/{node}/network/{iface}", permission=AUDIT, where=Where.NODE, protected=True)
-async def read(ctx: Context, p: InterfacePath) -> Row:
+async def read(ctx: Context, p: InterfacePath) -> InterfaceRow:
     """Get the settings and the state of a network interface, with pending changes included."""
     for row in await _rows(ctx):
         if row["iface"] == p.iface:
@@ -599,8 +605,6 @@ async def _rows(ctx: Context) -> list[Row]:
     for source in await asyncio.to_thread(sourced, files, file):
         configured |= network_config.configured_rows(source.file)
     kernel_rows = await _kernel_rows(ctx)
-    if ctx.has_client_types:  # Terraform would plan to remove an MTU that nobody has set
-        kernel_rows = [{key: value for key, value in row.items() if key != "mtu"} for row in kernel_rows]
     return network_config.merged(configured | network_config.configured_rows(file), kernel_rows)
 
 

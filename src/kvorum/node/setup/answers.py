@@ -39,8 +39,6 @@ class ClusterAnswers(_Table, frozen=True):
     join: str = ""
     password: str = ""
     fingerprint: str = ""
-    api_quirks: bool = False
-    """Whether the new cluster gets the option ``api-quirks: clients``."""
 
 
 class Answers(_Table, frozen=True):
@@ -93,6 +91,8 @@ def _explained(message: str) -> str:
     cause, _, place = message.partition(" - at `$.")
     key = re.sub(r"\[.*|`", "", place)
     if unknown := re.search(r"unknown field `(.*)`", cause, re.S):
+        if unknown[1] == "api-quirks":
+            return "remove the key 'api-quirks', because the API now always answers as Terraform expects"
         known = [field.encode_name for field in msgspec.structs.fields(_TABLES[key])]
         similar = get_close_matches(unknown[1].lower(), known, 1, 0.7)
         remedy = f"did you mean '{similar[0]}'?" if similar else f"use {', '.join(known)}"

@@ -26,9 +26,7 @@ from kvorum.notifications.presets import PRESETS
 MIN_PASSWORD = 8
 MAX_CLUSTER_NAME = 15
 DEFAULT_NETWORK = "guests"
-Kind = Literal[
-    "password", "name", "address", "bridge", "quirks", "cluster", "network", "storage", "notifications"
-]
+Kind = Literal["password", "name", "address", "bridge", "cluster", "network", "storage", "notifications"]
 _TITLES: Mapping[StorageType, str] = {"lvmthin": "LVM-thin", "zfspool": "ZFS"}
 _INSTALLS: Mapping[StorageType, str] = {
     "lvmthin": "Install lvm2 and thin-provisioning-tools for it.",
@@ -44,7 +42,6 @@ class Step:
     text: str
     path: str = ""
     parameters: Mapping[str, str] = field(default_factory=dict, repr=False)
-    verb: str = "POST"
 
 
 def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> list[Step]:
@@ -210,8 +207,6 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
     current, joins = proposal["cluster"], bool(wanted.token or wanted.join)
     if joins == bool(wanted.create):
         raise SetupError("[cluster] needs either 'create', or else 'token' or 'join'")
-    if joins and wanted.api_quirks:
-        raise SetupError("a server that joins gets the cluster's options; remove 'api-quirks'")
     if current and (wanted.create == current or (joins and _has_joined(proposal, wanted))):
         return
     if current and wanted.join and wanted.fingerprint and not wanted.token and len(proposal["members"]) > 1:
@@ -225,9 +220,6 @@ def _cluster(proposal: Proposal, wanted: ClusterAnswers) -> Iterator[Step]:
         raise SetupError(f"this server already has the cluster '{current}'{other}; 'pvecm leave' ends that")
     if wanted.create:
         _check_name(wanted.create, "a cluster", MAX_CLUSTER_NAME)
-        if wanted.api_quirks:  # comes first, because a later run plans nothing for a cluster that exists
-            text = "Set 'api-quirks: clients', for tools such as Terraform."
-            yield Step("quirks", text, "/cluster/options", {"api-quirks": "clients"}, "PUT")
         yield Step(
             "cluster",
             f"Create the cluster {wanted.create}.",

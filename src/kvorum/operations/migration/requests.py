@@ -13,6 +13,7 @@ from kvorum.guests.fit import Code, Verdict
 from kvorum.guests.gate import Kind
 from kvorum.interface import (
     Context,
+    JsonBoolean,
     Work,
 )
 from kvorum.lifecycle.manager import GuestManager
@@ -50,8 +51,8 @@ class LocalDisk(TypedDict):
     """A volume that is not on a shared storage."""
 
     volid: str
-    cdrom: bool
-    is_unused: bool
+    cdrom: JsonBoolean
+    is_unused: JsonBoolean
     size: int
 
 
@@ -64,12 +65,12 @@ class MappedResource(TypedDict):
 Preconditions = TypedDict(
     "Preconditions",
     {
-        "running": bool,
+        "running": JsonBoolean,
         "local_disks": list[LocalDisk],
         "local_resources": list[str],
         "mapped-resources": list[str],
         "mapped-resource-info": dict[str, MappedResource],
-        "has-dbus-vmstate": bool,
+        "has-dbus-vmstate": JsonBoolean,
         "warnings": NotRequired[dict[str, list[FindingRow]]],
         "unknown": NotRequired[dict[str, list[FindingRow]]],
         "allowed_nodes": list[str],
@@ -89,9 +90,10 @@ async def preconditions(ctx: Context, config: GuestConfig) -> Preconditions:
     for volume, ref in {ref.volume: ref for ref in volume_references(config) if not ref.snapshot}.items():
         entry, disk = storages.config().get(volume.storage), ref.disk
         if not entry.shared:
-            unused = ref.key.startswith("unused")
+            cdrom = JsonBoolean(disk.is_cdrom)
+            unused = JsonBoolean(ref.key.startswith("unused"))
             size = disk.size_bytes or 0
-            local.append({"volid": str(volume), "cdrom": disk.is_cdrom, "is_unused": unused, "size": size})
+            local.append({"volid": str(volume), "cdrom": cdrom, "is_unused": unused, "size": size})
     others = [m.name for m in ctx.store.membership.members if m.online and m.name != ctx.store.node]
     by_node = await verdicts(manager, storages, config, others)
     shared = {entry.id for entry in storages.config().entries if entry.shared}
@@ -107,12 +109,12 @@ async def preconditions(ctx: Context, config: GuestConfig) -> Preconditions:
         if needs.mapping
     }
     return {
-        "running": manager.running(config.vmid) is not None,
+        "running": JsonBoolean(manager.running(config.vmid) is not None),
         "local_disks": local,
         "local_resources": [key for key, needs in devices.items() if not needs.mapping],
         "mapped-resources": [*mapped],
         "mapped-resource-info": mapped,
-        "has-dbus-vmstate": False,
+        "has-dbus-vmstate": JsonBoolean.FALSE,
         "warnings": {node: _rows(verdict.warnings) for node, verdict in by_node.items() if verdict.warnings},
         "unknown": {node: _rows(verdict.unknown) for node, verdict in by_node.items() if verdict.unknown},
         "allowed_nodes": allowed,

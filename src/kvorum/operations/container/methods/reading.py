@@ -31,6 +31,7 @@ ContainerConfigRow = Annotated[
     Fields(
         {
             "digest": str,
+            "cpulimit": str | None,
             "description": str | None,
             "kvorum-trouble": str | None,
             "lxc": list[list[str]] | None,

@@ -20,7 +20,18 @@ from kvorum.core.guest_errors import AgentAbsent, GuestError
 from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
 from kvorum.guests.gate import Origin
-from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, RootOnly, Where, method
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    Fields,
+    JsonBoolean,
+    LoggedIn,
+    Privilege,
+    RootOnly,
+    Where,
+    method,
+)
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmPath
 from kvorum.qemu.guest import RunningGuest
@@ -143,7 +154,16 @@ async def _run_command(ctx: Context, vmid: int, command: str) -> Answer:
     if command == "fstrim":
         async with ctx.service(GuestManager).passing_trims(vmid, Origin.USER):
             return {"result": await _ask(ctx, vmid, command)}
-    return {"result": await _ask(ctx, vmid, command)}
+    return {"result": _with_json_booleans(await _ask(ctx, vmid, command))}
+
+
+def _with_json_booleans(value: object) -> object:
+    """Returns an agent's answer with booleans that reach the client as the agent has sent them."""
+    if isinstance(value, dict):
+        return {key: _with_json_booleans(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_json_booleans(item) for item in value]
+    return JsonBoolean(value) if isinstance(value, bool) else value
 
 
 async def _send_power_command(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
@@ -168,8 +188,37 @@ _Interface = Annotated[
         {"name": str, "hardware-address": str | None, "ip-addresses": list[_Address] | None}, others=object
     ),
 ]
-_RESULTS = {"network-get-interfaces": Annotated[Answer, Fields({"result": list[_Interface]})]}
+_PLUGGABLE = {"online": JsonBoolean, "can-offline": JsonBoolean | None}
+_Cpu = Annotated[Answer, Fields({"logical-id": int, **_PLUGGABLE}, others=object)]
+_MemoryBlock = Annotated[Answer, Fields({"phys-index": int, **_PLUGGABLE}, others=object)]
+_Command = Annotated[
+    Answer, Fields({"name": str, "enabled": JsonBoolean, "success-response": JsonBoolean}, others=object)
+]
+_Info = Annotated[Answer, Fields({"version": str, "supported_commands": list[_Command]}, others=object)]
+_RESULTS = {
+    "get-memory-blocks": Annotated[Answer, Fields({"result": list[_MemoryBlock]})],
+    "get-vcpus": Annotated[Answer, Fields({"result": list[_Cpu]})],
+    "info": Annotated[Answer, Fields({"result": _Info})],
+    "network-get-interfaces": Annotated[Answer, Fields({"result": list[_Interface]})],
+}
 """The answers whose fields are declared (QEMU Guest Agent Protocol Reference). Guests may add more."""
+
+ProgramStatus = Annotated[
+    Answer,
+    Fields(
+        {
+            "exited": bool,
+            "exitcode": int | None,
+            "signal": int | None,
+            "out-data": str | None,
+            "err-data": str | None,
+            "out-truncated": bool | None,
+            "err-truncated": JsonBoolean | None,
+        }
+    ),
+]
+"""A program's state and output. Clients expect different types in the two ``truncated`` fields."""
+FileContent = Annotated[Answer, Fields({"content": str, "bytes-read": int, "truncated": JsonBoolean | None})]
 
 
 def _declare(command: str, verb: str, rights: str, text: str) -> None:
@@ -213,7 +262,7 @@ async def execute(ctx: Context, p: ExecParameters) -> Answer:
 @method("GET", f"{_BASE}/exec-status", permission=Privilege(_VM, _UNRESTRICTED),
         where=Where.NODE, protected=True,
         commands=(Command("qm guest exec-status", "vmid", "pid"),))  # fmt: skip
-async def execute_status(ctx: Context, p: PidParameters) -> Answer:
+async def execute_status(ctx: Context, p: PidParameters) -> ProgramStatus:
     """Check whether a program in the guest has ended. If so, get its exit code and output."""
     return await _status(ctx, p.vmid, p.pid)
 
@@ -243,7 +292,7 @@ async def run(ctx: Context, p: RunParameters) -> Answer:
 @method("GET", f"{_BASE}/file-read",
         permission=Privilege(_VM, "VM.GuestAgent.FileRead", _UNRESTRICTED, any_of=True),
         where=Where.NODE, protected=True)  # fmt: skip
-async def file_read(ctx: Context, p: ReadParameters) -> Answer:
+async def file_read(ctx: Context, p: ReadParameters) -> FileContent:
     """Read up to 16 MiB of a file in the guest."""
     async with _open_file(ctx, p.vmid, p.file, "r") as handle:
         if p.offset:
@@ -257,7 +306,11 @@ async def file_read(ctx: Context, p: ReadParameters) -> Answer:
             content += (chunk := _decoded(part.get("buf-b64"))[:chunk_size])
             at_eof = bool(part.get("eof")) or not chunk
     text = content.decode(errors="replace") if p.decode else base64.b64encode(content).decode()
-    return {"content": text, "bytes-read": len(content), **({} if at_eof else {"truncated": True})}
+    return {
+        "content": text,
+        "bytes-read": len(content),
+        **({} if at_eof else {"truncated": JsonBoolean.TRUE}),
+    }
 
 
 @method("POST", f"{_BASE}/file-write", where=Where.NODE, protected=True,
@@ -305,14 +358,14 @@ async def _start_program(ctx: Context, vmid: int, command: list[str], input_data
     return pid
 
 
-async def _status(ctx: Context, vmid: int, pid: int) -> Answer:
+async def _status(ctx: Context, vmid: int, pid: int) -> ProgramStatus:
     status = _mapping(await _ask(ctx, vmid, "exec-status", {"pid": pid}))
     result: Answer = {key: status[key] for key in ("exited", "exitcode", "signal") if key in status}
-    for key in ("out", "err"):
+    for key, truncated in (("out", True), ("err", JsonBoolean.TRUE)):
         if f"{key}-data" in status:
             result[f"{key}-data"] = _decoded(status[f"{key}-data"]).decode(errors="replace")
         if status.get(f"{key}-truncated"):
-            result[f"{key}-truncated"] = True
+            result[f"{key}-truncated"] = truncated
     return result
 
 

@@ -60,7 +60,7 @@ async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
         description = config.document.description
         settings = config.settings if p.current else config.applied().settings
     faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
-    return {**shown_settings(settings, description), **faults, "digest": file.digest}
+    return {**shown_settings(settings, _as_written(description)), **faults, "digest": file.digest}
 
 
 @method("GET", f"{BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
@@ -68,13 +68,19 @@ async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
 async def read_pending(ctx: Context, p: VmPath) -> list[pending.Row]:
     """List a VM's settings, each with the value in effect and any pending change."""
     config = Registry(ctx.store).vm_config(p.vmid)
-    notes = {"description": config.document.description} if config.document.description else {}
+    description = _as_written(config.document.description)
+    notes = {"description": description} if description else {}
     rows = pending.rows(config.schema, {**config.settings, **notes}, config.pending)
     for row in rows:
         for name in ("value", "pending"):
             if row["key"] == "cipassword" and name in row:
                 row[name] = MASK
     return rows
+
+
+def _as_written(description: str) -> str:
+    """Returns a VM's notes without the file's last line end, because Terraform compares them with its own."""
+    return description.removesuffix("\n")
 
 
 def snapshot_config(config: VmConfig, snapshot: str) -> VmConfig:

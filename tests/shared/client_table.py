@@ -1,4 +1,4 @@
-"""Lists the JSON types that clients written in Go accept, by answer and field. Does no I/O.
+"""Lists the JSON types that clients written in Go accept, by answer and field.
 
 One field of another type makes Go refuse the whole answer. The facts come from the declarations of the
 Terraform providers of bpg and Telmate, of go-proxmox and of Pulse. Each field has the type that all of the
@@ -6,8 +6,6 @@ named clients accept. A client ignores a field that it doesn't declare, and acce
 
 - ``a.b`` is a field of an object, ``a[]`` stands for each item of a list, and ``#`` for a number.
 - If the answer is a list, the fields are those of its rows.
-- ``!`` marks a field that has another type by default. ``client_types`` converts it for the option
-  ``api-quirks: clients``. Answers without such a field pass unchanged, so long lists cost nothing more.
 
 No answer can suit all clients in the fields below. They follow the client that is named first.
 
@@ -17,6 +15,9 @@ No answer can suit all clients in the fields below. They follow the client that 
 - The cluster's ``tag-style`` is an object for bpg, and a text for Pulse.
 - A backup's ``verification`` is an object for Pulse, and a text for go-proxmox.
 - A program's ``signal`` is the guest agent's number, and a boolean for go-proxmox.
+
+Two fields follow Proxmox VE instead of a client's declaration. ``out-truncated`` is a number in its answers
+(go-proxmox, pull request 231), and ``tfa-locked-until`` is a number in its schema.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ TABLE = (
         "ha.shutdown_policy migration.network migration.type notify.fencing notify.package-updates "
         "notify.replication tag-style.color-map tag-style.ordering tag-style.shape "
         "user-tag-access.user-allow webauthn.id webauthn.origin webauthn.rp",
-        TEXTS: "registered-tags !user-tag-access.user-allow-list",
+        TEXTS: "registered-tags user-tag-access.user-allow-list",
         NUMERAL: "max_workers next-id.lower next-id.upper",
         FLAG: "crs.ha-rebalance-on-start tag-style.case-sensitive",
     }),
@@ -128,7 +129,6 @@ TABLE = (
         FLAG: "snat",
     }),
     Answers(_in_firewalls("rules"), "go-proxmox", {TEXT: _RULE, INTEGER: "pos", FLAG: "enable"}),
-    # The method itself makes ``pos`` a text, because 'api-quirks: pve' does so too.
     Answers(_in_firewalls("rules/{pos}"), "bpg", {TEXT: f"{_RULE} pos", FLAG: "enable"}),
     Answers(_in_firewalls("options"), "go-proxmox", {
         TEXT: "log_level_in log_level_out policy_in policy_out smurf_log_level tcp_flags_log_level",
@@ -138,8 +138,8 @@ TABLE = (
         "protection_synflood radv tcpflags",
     }),
     Answers("/access/users /access/users/{userid}", "bpg go-proxmox", {
-        TEXT: "userid comment email firstname keys lastname realm-type !tfa-locked-until",
-        INTEGER: "expire",
+        TEXT: "userid comment email firstname keys lastname realm-type",
+        INTEGER: "expire tfa-locked-until",
         FLAG: "enable totp-locked",
     }),
     Answers("/access/users/{userid}/token /access/users/{userid}/token/{tokenid}", "go-proxmox", {
@@ -185,11 +185,10 @@ TABLE = (
         INTEGER: "startall-onboot-delay",
     }),
     Answers(f"{_NODE}/time", "bpg go-proxmox", {TEXT: "timezone", COUNT: "localtime time"}),
-    # The method leaves out an ``mtu`` that only the kernel reports.
     Answers(f"{_NODE}/network {_NODE}/network/{{iface}}", "bpg go-proxmox Pulse", {
         TEXT: "iface type address address6 bond-primary bond_mode bond_xmit_hash_policy bridge_fd "
         "bridge_ports bridge_stp bridge_vids cidr cidr6 comments comments6 gateway gateway6 method method6 "
-        "!mtu netmask !netmask6 ovs_bonds ovs_bridge ovs_options ovs_ports !ovs_tag slaves !vlan-id "
+        "mtu netmask netmask6 ovs_bonds ovs_bridge ovs_options ovs_ports ovs_tag slaves vlan-id "
         "vlan-raw-device",
         TEXTS: "families",
         INTEGER: "priority",
@@ -230,7 +229,7 @@ TABLE = (
         NUMBER: "memavailable memtotal memused netin netout",
     }),
     Answers(f"{_VM}/rrddata {_CT}/rrddata", "go-proxmox Pulse", {
-        COUNT: "time !disk !maxcpu !maxdisk !maxmem",
+        COUNT: "time disk maxcpu maxdisk maxmem",
     }),
     # go-proxmox takes a VM for a template if it has the field ``template``, even with 0.
     Answers(f"{_NODE}/qemu {_NODE}/lxc {_VM}/status/current {_CT}/status/current", "bpg go-proxmox Pulse", {
@@ -249,7 +248,7 @@ TABLE = (
         TEXT: "local_disks[].volid",
         TEXTS: "allowed_nodes local_resources mapped-resources",
         COUNT: "local_disks[].size",
-        BOOLEAN: "!running !has-dbus-vmstate !local_disks[].cdrom !local_disks[].is_unused",
+        BOOLEAN: "running has-dbus-vmstate local_disks[].cdrom local_disks[].is_unused",
     }),
     Answers(f"{_VM}/config {_VM}/pending", "bpg Telmate go-proxmox", {
         TEXT: "affinity agent arch args audio# bios boot bootdisk cicustom cipassword citype ciuser cpu "
@@ -257,7 +256,7 @@ TABLE = (
         "name nameserver net# numa# ostype rng# sata# scsi# scsihw searchdomain serial# smbios1 "
         "spice_enhancements sshkeys startdate startup tags tpmstate# unused# usb# vga virtio# vmgenid "
         "vmstatestorage watchdog",
-        NOTES: "!description",
+        NOTES: "description",
         INTEGER: "balloon cores cpuunits migrate_speed shares sockets vcpus",
         NUMERAL: "memory",
         NUMBER: "cpulimit migrate_downtime",
@@ -265,7 +264,7 @@ TABLE = (
         "tablet tdf template",
     }),
     Answers(f"{_CT}/config {_CT}/pending", "bpg Telmate go-proxmox", {
-        TEXT: "arch cmode !cpulimit description dev# digest entrypoint env features hookscript hostname lock "
+        TEXT: "arch cmode cpulimit description dev# digest entrypoint env features hookscript hostname lock "
         "mp# nameserver net# ostype rootfs searchdomain startup tags timezone unused#",
         TEXTS: "lxc[]",
         INTEGER: "cores cpuunits memory swap tty",
@@ -273,7 +272,7 @@ TABLE = (
     }),
     Answers(f"{_CT}/interfaces", "bpg go-proxmox Pulse", {
         TEXT: "name hardware-address hwaddr inet inet6 ip-addresses[].ip-address "
-        "ip-addresses[].ip-address-type !ip-addresses[].prefix",
+        "ip-addresses[].ip-address-type ip-addresses[].prefix",
     }),
     Answers(f"{_VM}/agent/network-get-interfaces", "bpg go-proxmox Pulse", {
         TEXT: "result[].name result[].hardware-address result[].ip-addresses[].ip-address "
@@ -282,17 +281,17 @@ TABLE = (
     }),
     Answers(f"{_VM}/agent/info", "go-proxmox", {
         TEXT: "result.version result.supported_commands[].name",
-        BOOLEAN: "!result.supported_commands[].enabled !result.supported_commands[].success-response",
+        BOOLEAN: "result.supported_commands[].enabled result.supported_commands[].success-response",
     }),
     Answers(f"{_VM}/agent/get-vcpus {_VM}/agent/get-memory-blocks", "go-proxmox", {
         INTEGER: "result[].logical-id result[].phys-index",
-        BOOLEAN: "!result[].can-offline !result[].online",
+        BOOLEAN: "result[].can-offline result[].online",
     }),
     Answers(f"{_VM}/agent/exec-status", "go-proxmox", {
         TEXT: "err-data out-data",
         INTEGER: "exitcode",
-        BOOLEAN: "!err-truncated !out-truncated",
-        FLAG: "exited",
+        BOOLEAN: "err-truncated",
+        FLAG: "exited out-truncated",
     }),
-    Answers(f"{_VM}/agent/file-read", "go-proxmox Pulse", {TEXT: "content", BOOLEAN: "!truncated"}),
+    Answers(f"{_VM}/agent/file-read", "go-proxmox Pulse", {TEXT: "content", BOOLEAN: "truncated"}),
 )  # fmt: skip
