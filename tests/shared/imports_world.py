@@ -49,7 +49,7 @@ class World:
         await storages.create(self.context, storages.CreateParameters.model_validate(settings))
 
     async def run(self, source: object, vmid: int = 100, **more: object) -> None:
-        values = {"node": "n1", "vmid": vmid, "manifest": str(source), "storage": "local", **more}
+        values = {"node": "n1", "vmid": vmid, "source": str(source), "storage": "local", **more}
         work = await imports.import_vm(self.context, imports.ImportParameters.model_validate(values))
         await work.run(self.log)
 

@@ -85,7 +85,7 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         {part: form[part] == "1" for part in PARTS if part in form}, form.get("target", ""),
         {"schedule": form.get("replica-schedule", "*/5"), "mode": form.get("mode", "async")},
         prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", ""),
-        is_incremental=form.get("incremental") == "1",
+        is_incremental=form.get("incremental", "1") == "1",
         prune_existing={"0": False, "1": True}.get(form.get("prune-existing", "")),
     )  # fmt: skip
     guests = [_guest(world, int(vmid), cluster, choices) for vmid in form["vms"].split(",")]

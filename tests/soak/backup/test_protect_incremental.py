@@ -15,7 +15,7 @@ SURVEY = {"vms": 100, "user": "root@pam"}
 
 @needs_restic
 async def test_incremental_backups_are_kept_on_two_nodes_and_tested(three_nodes: ThreeNodes) -> None:
-    nodes, request = three_nodes, {"storage": "local", "incremental": 1}
+    nodes, request = three_nodes, {"storage": "local"}
     nodes.patch.setattr("kvorum.backup.restore_test.boot.SETTLE_S", 0.1)
     nodes.patch.setattr("kvorum.backup.restore_test.boot.LEAST_READ_BYTES", 0)
     nodes.patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)

@@ -16,7 +16,7 @@ from kvorum.vm.vmware import transfer
 
 SOURCE = "nas:import/web/web.vmx"
 IMPORT, VIRTIO = "/kvorum/nodes/n1/qemu/100/import", "/kvorum/nodes/n1/qemu/100/virtio"
-REQUEST = {"manifest": SOURCE, "storage": "local", "bridge": "none", "format": "raw"}
+REQUEST = {"source": SOURCE, "storage": "local", "bridge": "none", "format": "raw"}
 
 
 @pytest.fixture

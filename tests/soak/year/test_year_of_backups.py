@@ -299,12 +299,12 @@ async def two_servers(root: Path, patch: pytest.MonkeyPatch) -> AsyncIterator[Ye
 async def test_a_year_of_nights(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "c").mkdir()
     async with two_servers(tmp_path / "c", monkeypatch) as year, serving("s3", tmp_path / "s3") as server:
-        await year.protect()
+        await year.protect(incremental=0)
         events = year.week_without_a_server, year.full_server, year.cut_off_archive
         await year.live(ARCHIVE_NIGHTS, *events[: len(events) * bool(ARCHIVE_NIGHTS)])
 
         await year.grow()
-        await year.protect(incremental=1)
+        await year.protect()
         await year.cluster.call("POST", "/kvorum/cluster/offsite", {"storage": "away", **server.settings})
         year.offsite = server
         await year.night()

@@ -104,6 +104,11 @@ async def test_a_vm_is_imported_to_the_mapped_storages_and_bridges(world: World,
     assert MAC not in world.settings(101)["net0"] and world.settings(101)["smbios1"] != settings["smbios1"]
 
 
+def test_a_node_with_0_6_may_call_the_source_manifest() -> None:
+    values = {"node": "n1", "vmid": 100, "manifest": SOURCE, "storage": "local"}
+    assert imports.ImportParameters.model_validate(values).source == SOURCE
+
+
 @pytest.mark.parametrize(
     "format", ["monolithicSparse", "twoGbMaxExtentSparse", "twoGbMaxExtentFlat", "streamOptimized"]
 )
@@ -237,7 +242,7 @@ async def test_a_bad_request_creates_nothing(world: World, vmx: Path) -> None:
         with pytest.raises(ParameterError) as refusal:
             await world.run(SOURCE, **options)
         assert message in str(refusal.value.errors)
-    values = {"node": "n1", "vmid": 100, "manifest": str(vmx), "storage": "local"}
+    values = {"node": "n1", "vmid": 100, "source": str(vmx), "storage": "local"}
     with pytest.raises(PermissionDenied, match="only root"):
         user = replace(world.context, identity=Identity("anna@pve"))
         await imports.import_vm(user, imports.ImportParameters.model_validate(values))

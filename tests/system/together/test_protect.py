@@ -215,7 +215,7 @@ async def test_many_guests_share_one_job_and_a_failure_spares_the_others(cluster
 async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay(
     three_nodes: ThreeNodes,
 ) -> None:
-    nodes, only_backups = three_nodes, {"replica": 0, "ha": 0, "storage": "local"}
+    nodes, only_backups = three_nodes, {"replica": 0, "ha": 0, "storage": "local", "incremental": 0}
     for vmid in (100, 101, 102):
         await nodes.create(vmid, "n3" if vmid == 100 else "n1", scsi0="shared:0.01")
     await nodes.run("POST", "/nodes/n3/vzdump", {"vmid": 100, "storage": "local"})
@@ -254,7 +254,9 @@ async def test_the_task_keeps_the_targets_and_the_retention_that_fit(three_nodes
     nodes = three_nodes
     await create_filled(nodes, 100, "n1", 4)
     Target(nodes, 6, "n2"), Target(nodes, 50, "n3")
-    task = await nodes.run("POST", PATH, {"vms": 100, "storage": "local", "ha": 0, "test": 0})
+    task = await nodes.run(
+        "POST", PATH, {"vms": 100, "storage": "local", "ha": 0, "test": 0, "incremental": 0}
+    )
     assert "VM 100: the job has keep-last=3,keep-weekly=2, because" in task.log, task.log
     (replication,), (job,) = [
         await nodes.call("GET", f"/cluster/{each}") for each in ("replication", "backup")
@@ -302,7 +304,9 @@ async def test_the_plan_names_a_node_whose_backups_it_cant_ask_about(three_nodes
     nodes = three_nodes
 
     async def unlisted(storage: str) -> list[str]:
-        (guest,) = (await nodes.call("GET", PATH, {"vms": 100, "storage": storage}))["guests"]
+        (guest,) = (await nodes.call("GET", PATH, {"vms": 100, "storage": storage, "incremental": 0}))[
+            "guests"
+        ]
         return [each["value"] for each in guest["backup"]["warnings"] if each["code"] == "unlisted"]
 
     await nodes.create(100, "n1", scsi0="shared:0.01")

@@ -77,7 +77,7 @@ CALLS: dict[str, list[dict[str, object]]] = {
         {"source": "/nowhere.img", "storage": "local"}, {"source": "/nowhere.img", "storage": "nowhere"},
     ],
     "POST /kvorum/nodes/{node}/qemu/{vmid}/import-ovf": [{"manifest": "/nowhere.ovf", "storage": "local"}],
-    f"POST /kvorum{_VM}/import": [{"vmid": 200, "manifest": "/nowhere.vmx", "storage": "local"}],
+    f"POST /kvorum{_VM}/import": [{"vmid": 200, "source": "/nowhere.vmx", "storage": "local"}],
     "DELETE /kvorum/nodes/{node}/imports": [{"source": "/nowhere.vmx"}],
     f"POST /kvorum{_VM}/enroll-efi-keys": [{}],
     "POST /kvorum/nodes/{node}/launch": [{"image": "none"}, {"storage": "nowhere"}],

@@ -145,8 +145,8 @@ async def test_a_blocked_bridge_is_found_without_docker(
     tables = [Iptables(version, "-P FORWARD DROP", True) for version in (4, 6)]
     monkeypatch.setattr(NetworkHost, "dropping_rules", AsyncMock(return_value=tables))
     (check,) = (x for x in daemon_in(tmp_path, MemoryStore("n1")).services.checks.all() if x.name == CHECK)
-    (problem,) = (each for each in await check.find() if each.code == "bridge-blocked")
-    assert problem.values["bridge"] == "vmbr0"
+    (problem,) = (each for each in await check.find() if each.code == "network-blocked")
+    assert problem.values["networks"] == "vmbr0"
 
 
 @pytest.mark.parametrize(

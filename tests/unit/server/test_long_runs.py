@@ -155,7 +155,7 @@ def test_every_parameter_has_a_length_limit() -> None:
 
 async def test_lengths_and_rights_are_checked_before_any_setting_is_read(tmp_path: Path) -> None:
     daemon, nobody = daemon_in(tmp_path, MemoryStore("n1")), Identity("nobody@pve")
-    required = {"ostemplate": "a", "manifest": "a:b.ova", "storage": "local", "image": "a", "vmid": "100"}
+    required = {"ostemplate": "a", "source": "a:b.ova", "storage": "local", "image": "a", "vmid": "100"}
     methods = [
         m
         for m in all_methods()

@@ -179,21 +179,17 @@ def test_snapshots_are_lacking_only_where_going_back_loses_them() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "released", "word"),
+    ("change", "word"),
     [
-        ({}, "restore point", "replica"),
-        ({"origin": "set-aside"}, "restore point", "kept replica"),
-        ({"kind": "last-state", "origin": "failover"}, "last state", "kept replica"),
-        ({"kind": "disks", "origin": "left"}, "disks", "kept replica"),
+        ({}, "replica"),
+        ({"origin": "set-aside"}, "kept replica"),
+        ({"kind": "last-state", "origin": "failover"}, "kept replica"),
+        ({"kind": "disks", "origin": "left"}, "kept replica"),
     ],
 )
-def test_a_terminal_shows_the_manuals_words_and_a_pipe_the_released_ones(
-    change: dict[str, str], released: str, word: str
-) -> None:
-    for is_terminal, expected in ((False, released), (True, word)):
-        with mock.patch("sys.stdout.isatty", return_value=is_terminal):
-            row = listing(timeline([NEWEST | change]), Presentation()).splitlines()[1]
-        assert f"  {expected}  " in row
+def test_an_entry_has_the_manuals_word(change: dict[str, str], word: str) -> None:
+    row = listing(timeline([NEWEST | change]), Presentation()).splitlines()[1]
+    assert f"  {word}  " in row
 
 
 def test_an_id_that_nothing_has_is_an_error() -> None:

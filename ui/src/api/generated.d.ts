@@ -3586,7 +3586,6 @@ export interface Answers {
             key?: string;
             value?: string;
           }>;
-          cpu_obstacles?: Array<string>;
         };
       };
     };
@@ -4025,7 +4024,6 @@ export interface Answers {
             key?: string;
             value?: string;
           }>;
-          cpu_obstacles?: Array<string>;
         };
       };
     };

@@ -180,8 +180,6 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Netzwerk {network} hat auf {node} ein Problem.|Prüfen Sie die Einstellungen des Netzwerks und des Knotens.",
     "network-blocked":
       "Die iptables-Regeln auf {node} verwerfen die Pakete der Gäste an {networks}.|Solche Regeln stammen meist von Docker oder ufw. Führen Sie dort „{command}“ aus. Das lässt die Pakete der Gäste durch, auch nach einem Neustart.",
-    "bridge-blocked":
-      "Die iptables-Regeln auf {node} verwerfen die Pakete der Gäste an {bridge}.|Solche Regeln stammen meist von Docker oder ufw. Führen Sie dort „{command}“ aus. Das lässt die Pakete der Gäste durch, auch nach einem Neustart.",
     "network-cut":
       "Die privaten Netzwerke auf {node} erreichen ihr Gateway auf {other} nicht.|Lassen Sie UDP-Port {port} zwischen den beiden Knoten durch, auch in der Firewall Ihres Anbieters.",
     "network-file-damaged":

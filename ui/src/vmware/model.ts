@@ -45,7 +45,7 @@ export function importParameters(
   const storages = distinct([mainStorage, ...plan.disks.map(({ datastore }) => storageOf(datastore))]);
   const isUniform = storages.every((name) => formatOn(name) === formatOn(mainStorage));
   return filled({
-    manifest: source,
+    manifest: source, // a node with 0.6 knows `source` only by this name
     storage: mainStorage,
     // Nodes of version 0.3 know only `format`.
     format: isUniform ? formatOn(mainStorage) : "",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -54,10 +53,10 @@ def _row(entry: Json) -> tuple[str, ...]:
 
 
 def _kind(entry: Json) -> str:
-    """Returns the manual's word in a terminal. Scripts get the API's kinds, as released."""
+    """Returns the manual's word for an entry."""
     kind: str = entry["kind"]
-    if kind in ("snapshot", "backup") or not sys.stdout.isatty():
-        return kind.replace("-", " ")
+    if kind in ("snapshot", "backup"):
+        return kind
     is_kept = kind == "last-state" or entry.get("copy", {}).get("origin") in ("set-aside", "left")
     return "kept replica" if is_kept else "replica"
 

@@ -18,28 +18,17 @@ from kvorum.store import Store
 
 COMMAND = "systemctl enable kvorum-iptables && systemctl restart kvorum-iptables"
 """The restart adds a new bridge, or brings back rules that another program has removed."""
-_REMEDY = (
-    "Docker and ufw make such rules. Run '{command}' on {node}. That lets the guests' packets pass, "
-    "also after a reboot."
-)
 BLOCKED = ProblemType(
     "network-blocked",
     Severity.ERROR,
     values="node networks command",
     message="The rules of iptables on node {node} drop the guests' packets on {networks}.",
-    remedy=_REMEDY,
+    remedy=(
+        "Docker and ufw make such rules. Run '{command}' on {node}. That lets the guests' packets pass, "
+        "also after a reboot."
+    ),
     view=View(node="shell"),
     manual="network.md",
-)
-BRIDGE_BLOCKED = ProblemType(
-    "bridge-blocked",
-    Severity.ERROR,
-    values="node bridge program command",
-    message="The rules of {program} on node {node} drop the guests' packets on {bridge}.",
-    remedy=_REMEDY,
-    view=View(node="shell"),
-    manual="network.md",
-    note="Instead of `network-blocked`, if no private network or vnet is affected.",
 )
 
 
@@ -48,10 +37,7 @@ async def find(store: Store, running: Running, tables: Sequence[Iptables]) -> li
     node, names = store.node, await blocked(store, running, tables)
     if not names:
         return []
-    own, listed = Object.node(node), ", ".join(names)
-    if stored.applied(store).vnets.keys().isdisjoint(names):
-        return [BRIDGE_BLOCKED.at(own, node=node, bridge=listed, program="iptables", command=COMMAND)]
-    return [BLOCKED.at(own, node=node, networks=listed, command=COMMAND)]
+    return [BLOCKED.at(Object.node(node), node=node, networks=", ".join(names), command=COMMAND)]
 
 
 async def blocked(store: Store, running: Running, tables: Sequence[Iptables]) -> list[str]:

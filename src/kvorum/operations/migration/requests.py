@@ -24,8 +24,6 @@ from kvorum.operations.rights import Request, check_rights
 from kvorum.placement.guest import needs_of
 from kvorum.storage import Storages
 
-_CPU_CODES = (Code.ACCELERATOR, Code.PROCESSOR)
-
 
 class FindingRow(TypedDict):
     """One fact about a VM on another node. ``message`` and ``remedy`` are clauses."""
@@ -44,7 +42,6 @@ class Refusal(TypedDict):
 
     unavailable_storages: list[str]
     obstacles: NotRequired[list[FindingRow]]
-    cpu_obstacles: NotRequired[list[str]]
 
 
 class LocalDisk(TypedDict):
@@ -138,10 +135,7 @@ def _with_findings(verdict: Verdict, findings: list[Finding]) -> Verdict:
 
 def _refusal(obstacles: tuple[Finding, ...]) -> Refusal:
     storages = sorted(found.value for found in obstacles if found.code is Code.STORAGE)
-    refusal: Refusal = {"unavailable_storages": storages, "obstacles": _rows(obstacles)}
-    if cpu := [str(found) for found in obstacles if found.code in _CPU_CODES]:
-        refusal["cpu_obstacles"] = cpu
-    return refusal
+    return {"unavailable_storages": storages, "obstacles": _rows(obstacles)}
 
 
 def _rows(findings: Iterable[Finding]) -> list[FindingRow]:

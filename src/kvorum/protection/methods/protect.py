@@ -98,7 +98,7 @@ class ProtectParameters(Parameters):
         None, description="The storage of a new backup job. Default: a shared one, without the guest's disks."
     )
     incremental: Boolean = Field(
-        False,
+        True,
         description=(
             "Let a new job make incremental backups where that is possible. On a local directory storage, "
             "this adds the restic storage NAME-restic, whose password lies beside its repository."

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal, NotRequired, TypedDict
 
-from pydantic import Field
+from pydantic import AliasChoices, Field
 
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
@@ -69,7 +69,10 @@ class ImportBase(WithSettings):
 
     node: NodeName = Field(description="The node that the VM is created on.")
     vmid: Vmid = Field(description="The id that the VM gets.")
-    manifest: str = Field(description=f"{_SOURCE} Root may also name an OVA or OVF file.")
+    source: str = Field(
+        validation_alias=AliasChoices("source", "manifest"),  # a node with 0.6 forwards the second name
+        description=f"{_SOURCE} Root may also name an OVA or OVF file.",
+    )
     storage: StorageName = Field(description="The storage for the new disks.")
     storage_map: str | None = Field(
         None, alias="storage-map",
@@ -186,25 +189,25 @@ async def read_plan(ctx: Context, p: SourceParameters) -> ImportPlan:
 
 
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/import", permission=LoggedIn(), where=Where.NODE,
-        protected=True, task=True, commands=(Command("qm import", "vmid", "manifest"),))  # fmt: skip
+        protected=True, task=True, commands=(Command("qm import", "vmid", "source"),))  # fmt: skip
 async def import_vm(ctx: Context, p: ImportParameters) -> Work:
     """Create a VM from one on an ESXi host, or from a VMX, OVA or OVF file. The source is only read.
 
     If an earlier import of the same VMware VM was interrupted on this node, this one continues it.
     """
     check_may_create(ctx, p.vmid, p.pool)
-    if p.manifest.lower().endswith((".ova", ".ovf")):
+    if p.source.lower().endswith((".ova", ".ovf")):
         return await _appliance_work(ctx, p)
-    _require_source(ctx, p.manifest, "Datastore.AllocateSpace")
+    _require_source(ctx, p.source, "Datastore.AllocateSpace")
     check_target(ctx, Request(Kind.CREATE, p.vmid, pool=p.pool or ""))
     manager, given = ctx.service(GuestManager), settings_of(p, _OWN)
     if not p.dryrun:
         _check_free(ctx, p)
-    source = await _open(ctx, "manifest", p.manifest)
+    source = await _open(ctx, "source", p.source)
     vm = await source.vm()
     new = plan.plan(vm, ostype=given.get("ostype", ""), virtio=p.virtio)
     if new.obstacles and not p.dryrun:
-        raise GuestError(f"'{p.manifest}' can't be imported: {new.obstacles[0]}")
+        raise GuestError(f"'{p.source}' can't be imported: {new.obstacles[0]}")
     targets = _targets(ctx, p, source, new)
     settings = _settings(ctx, p, vm, new, given)
     storages = {target.storage for target in targets}
@@ -349,7 +352,7 @@ def _check_free(ctx: Context, p: ImportBase) -> None:
             ErrorCode.GUEST_ID_TAKEN, vmid=p.vmid, node=owner
         )
     manager.check_unused(p.vmid)
-    ctx.service(PartialCopies).check_free(p.manifest)
+    ctx.service(PartialCopies).check_free(p.source)
 
 
 def _formats(p: ImportBase) -> dict[str, str]:
@@ -364,7 +367,7 @@ def _formats(p: ImportBase) -> dict[str, str]:
 def _targets(ctx: Context, p: ImportBase, source: sources.Source, new: plan.Plan) -> tuple[Target, ...]:
     known = {name for slot, disk in new.disks.values() for name in (slot, source.place_of(disk))}
     chosen, targets = mapping.parse_map("storage-map", p.storage_map, known), []
-    from_storage = [] if p.manifest.startswith("/") else [p.manifest.partition(":")[0]]
+    from_storage = [] if p.source.startswith("/") else [p.source.partition(":")[0]]
     for key, (slot, disk) in new.disks.items():
         storage = chosen.get(slot, chosen.get(source.place_of(disk), p.storage))
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
@@ -423,6 +426,7 @@ async def _appliance_work(ctx: Context, p: ImportBase) -> Work:
     if not ctx.identity.is_root:
         raise PermissionDenied("only root can import an OVA or OVF file this way; use 'import-metadata'")
     values = p.model_dump(by_alias=True, exclude_defaults=True)
+    values["manifest"] = values.pop("source")
     if others := sorted(values.keys() - appliance.OvfParameters.model_fields.keys()):
         raise ParameterError(
             dict.fromkeys(others, "can only be used with a VMX file; run 'qm set' afterwards")
