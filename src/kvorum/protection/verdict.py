@@ -304,7 +304,7 @@ def _on_absent_node(code: Code, node: str, absence: Absence, time: int | None, n
 def _further_places(job: Job, first: str, writer: str, stock: Stock) -> Iterator[Place]:
     """Yields the places to which the node ``writer`` copies a job's backups."""
     if job.second_node:
-        from kvorum.backup.twins.places import other_node  # loaded only where it is used
+        from kvorum.backup.places.choice import other_node  # loaded only where it is used
 
         storage = job.second_storage or first
         holders = {each.node for each in (*stock.listed_at, *stock.silent) if each.storage == storage}

@@ -127,7 +127,7 @@ def views(base: Base) -> None:
     base.services.get(Recovery).add(service.finisher)
 
 
-@component("backup.places")
+@component("backup.places.pruner")
 def backup_places(base: Base) -> None:
     from kvorum.backup.places.pruner import Pruner
 
@@ -204,17 +204,18 @@ def restores(base: Base) -> Part:
 
 
 @component(
-    "backup.twins",
+    "backup.places.debts",
+    "backup.places.writer",
     records=["{state}/owed-copies", "{state}/backup-copies"],
     needs=["restores", "backup_places"],
 )
 def twins(base: Base) -> Part:
     from kvorum.backup.cluster_settings import ClusterSettings
+    from kvorum.backup.places.copier import Copier
+    from kvorum.backup.places.debts import CHECK, Reach, Twins
     from kvorum.backup.places.pruner import Pruner
+    from kvorum.backup.places.writer import Writer
     from kvorum.backup.restore.remote import Exports
-    from kvorum.backup.twins.copier import Copier
-    from kvorum.backup.twins.debts import CHECK, Reach, Twins
-    from kvorum.backup.twins.writer import Writer
     from kvorum.container.volumes.views import Views
 
     add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state

@@ -51,7 +51,7 @@ class _Features:
             if jobs := get(Runner).owed_to(node):
                 return f"replication job {jobs[0]} has not caught up"
         if "twins" in self._components.active:
-            from kvorum.backup.twins.debts import Twins
+            from kvorum.backup.places.debts import Twins
 
             if get(Twins).owes(node):
                 return f"it lacks copies of backups from {self._store.node}"

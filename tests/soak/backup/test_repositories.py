@@ -17,9 +17,9 @@ from restic_servers import needs_servers, serving
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.places import writer
+from kvorum.backup.places.debts import Twins
 from kvorum.backup.service import start_job
-from kvorum.backup.twins import writer
-from kvorum.backup.twins.debts import Twins
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import Storages

@@ -35,7 +35,7 @@ from three_nodes import ThreeNodes, running_cluster
 
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods.vzdump import start_job
-from kvorum.backup.twins.debts import Twins
+from kvorum.backup.places.debts import Twins
 from kvorum.notifications import Event
 from kvorum.notifications.notifier import Notifier
 from kvorum.storage.model import StorageStatus
@@ -282,7 +282,7 @@ async def two_servers(root: Path, patch: pytest.MonkeyPatch) -> AsyncIterator[Ye
     patch.setattr("kvorum.backup.service.start_job", AsyncMock())  # the test starts the runs
     patch.setattr("kvorum.backup.restore_test.boot.wait_for_boot", AsyncMock(return_value="it has started"))
     patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
-    patch.setattr("kvorum.backup.twins.debts.RETRY_S", (1.0, 5.0))
+    patch.setattr("kvorum.backup.places.debts.RETRY_S", (1.0, 5.0))
     patch.setattr("kvorum.protection.backup_lister.REST", 0)
     patch.setattr("kvorum.protection.backup_lister.FOLDER_EVERY_S", 5.0)
     patch.setattr("kvorum.protection.setup.task.VERDICT_S", 120.0)

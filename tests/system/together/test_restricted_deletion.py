@@ -10,7 +10,7 @@ from three_nodes import Task, ThreeNodes, until
 
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods.vzdump import start_job
-from kvorum.backup.twins.copier import TASK
+from kvorum.backup.places.copier import TASK
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.features import NodeVersions
 from kvorum.storage.kinds.registry import KINDS

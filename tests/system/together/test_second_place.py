@@ -12,9 +12,9 @@ from backup_server import backup_server
 from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.backup.errors import DamagedSource
-from kvorum.backup.twins.copier import Copier
-from kvorum.backup.twins.debts import Twins
-from kvorum.backup.twins.writer import Writer
+from kvorum.backup.places.copier import Copier
+from kvorum.backup.places.debts import Twins
+from kvorum.backup.places.writer import Writer
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import SECOND_COPIES, NodeVersions
 from kvorum.notifications import outages

@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
+from kvorum.backup.places import debts
 from kvorum.backup.places.model import Place
-from kvorum.backup.twins import debts
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.backup.errors import BackupError, DamagedArchive
-from kvorum.backup.twins.debts import age_order
-from kvorum.backup.twins.places import check, other_node
+from kvorum.backup.places.choice import check, other_node
+from kvorum.backup.places.debts import age_order
 from kvorum.backup.worker import copying
 from kvorum.backup.worker.jobs import CopyFile
 from kvorum.core.errors import ParameterError

@@ -340,21 +340,21 @@ async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None
     is_new = bool(settings.keys() & {"offsite-storage", "second-prune-backups"})
     if Second.of(settings, "") is None and not is_new:
         return
-    from kvorum.backup.twins import places
+    from kvorum.backup.places import choice
 
     if "dumpdir" in settings:
         raise ParameterError({"dumpdir": "a job with a second place needs 'storage' instead"})
     merged, config, store = await _defaults(ctx) | dict(settings), ctx.service(Storages).config(), ctx.store
-    places.check(config, store.membership.nodes, merged)
+    choice.check(config, store.membership.nodes, merged)
     first = config.get(str(merged["storage"]))
-    if is_new or ("second-node" in settings and not places.has_files(first)):
+    if is_new or ("second-node" in settings and not choice.has_files(first)):
         await need_feature(store, BACKUP_PLACES)
     if message := node_versions(store).missing_feature_message(SECOND_COPIES):
         ctx.warnings.append(f"{message} Until then, those nodes make only the first copy.")
     (job,) = GUARDS.parse("").with_section("vzdump", "new", settings).sections
     if _guests(ctx, job).intersection(containers(store.guests())):
         for key in sorted(settings.keys() & {"second-storage", "offsite-storage"}):
-            if reason := places.against_containers(first, config.get(settings[key])):
+            if reason := choice.against_containers(first, config.get(settings[key])):
                 raise ParameterError({key: reason})
 
 

@@ -6,11 +6,11 @@ import msgspec
 from pydantic import Field
 
 from kvorum.backup.errors import DamagedArchive, DamagedSource
+from kvorum.backup.places.copier import TASK
 from kvorum.backup.places.lister import PATH
 from kvorum.backup.places.model import Place
 from kvorum.backup.places.pruner import Pruner
-from kvorum.backup.twins.copier import TASK
-from kvorum.backup.twins.writer import Order, Writer
+from kvorum.backup.places.writer import Order, Writer
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.interface import (

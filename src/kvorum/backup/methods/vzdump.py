@@ -190,15 +190,15 @@ def _twins(
     """Checks the further places of a run, if it has any."""
     if not (options.further or p.second_prune_backups):
         return None
-    from kvorum.backup.twins import places
-    from kvorum.backup.twins.debts import Twins
+    from kvorum.backup.places import choice
+    from kvorum.backup.places.debts import Twins
 
     for place in options.further:
         ctx.require(f"/storage/{place.storage}", "Datastore.AllocateSpace")
     if options.second is not None and (p.prune_backups, p.second_prune_backups) != (None, None):
         ctx.require(f"/storage/{options.second.storage}", "Datastore.Allocate")
     if not p.job_id:  # a job makes the first copy, whatever has become of its further places
-        places.check(ctx.service(Storages).config(), ctx.store.membership.nodes, merged)
+        choice.check(ctx.service(Storages).config(), ctx.store.membership.nodes, merged)
     return ctx.service(Twins)
 
 

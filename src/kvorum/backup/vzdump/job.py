@@ -40,7 +40,7 @@ DEFAULT_RECIPIENTS = Recipients()
 
 
 class SecondCopies(Protocol):
-    """Keeps backups in a second place. ``twins/debts.py`` describes the methods."""
+    """Keeps backups in a second place. ``places/debts.py`` describes the methods."""
 
     async def owe(self, vmid: int, volume: str, options: BackupOptions, log: TaskLog) -> None: ...
     async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]: ...

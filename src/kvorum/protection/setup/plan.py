@@ -13,8 +13,8 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.backup.places.choice import other_node
 from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
-from kvorum.backup.twins.places import other_node
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType

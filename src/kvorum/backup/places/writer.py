@@ -18,8 +18,8 @@ from msgspec.structs import asdict, replace
 
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.places import origins
+from kvorum.backup.places.choice import against_containers
 from kvorum.backup.restore.remote import CACHED_PIECES
-from kvorum.backup.twins.places import against_containers
 from kvorum.backup.vzdump import room
 from kvorum.backup.vzdump.guest import lower_priority, tar_job
 from kvorum.backup.vzdump.hold import remove_partial

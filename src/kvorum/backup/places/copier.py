@@ -12,8 +12,8 @@ import msgspec
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.places.lister import ANSWER_S, PATH
 from kvorum.backup.places.model import Place
+from kvorum.backup.places.writer import Order, Writer
 from kvorum.backup.restore.remote import Exports
-from kvorum.backup.twins.writer import Order, Writer
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker import client
 from kvorum.core.error_codes import ErrorCode

@@ -21,11 +21,11 @@ import msgspec
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.places.choice import has_files, second_place
+from kvorum.backup.places.copier import TASK, Copier
 from kvorum.backup.places.model import Place
 from kvorum.backup.places.pruner import Pruner, ready_nodes
-from kvorum.backup.twins.copier import TASK, Copier
-from kvorum.backup.twins.places import has_files, second_place
-from kvorum.backup.twins.writer import Impossible
+from kvorum.backup.places.writer import Impossible
 from kvorum.backup.vzdump.options import BackupOptions, Second
 from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
