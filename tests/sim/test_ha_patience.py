@@ -101,7 +101,7 @@ def test_a_fence_agent_keeps_the_failover_short():
 @pytest.mark.parametrize("usual_s", [0, 200, WAIT_S - 30, WAIT_S + 5])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_takeover_waits_for_a_long_lease_after_the_timing_has_changed(shape, usual_s, restarts):
-    """A node that goes back to Kvorum 0.5 does the same: it restarts, and is no longer patient."""
+    """The node restarts, and is no longer patient."""
     world = armed_world(shape)
     choose(world, patient=False)
     if restarts:

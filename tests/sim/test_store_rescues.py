@@ -167,8 +167,8 @@ def test_a_rescue_after_expected_votes_keeps_what_was_written_since() -> None:
     assert files(world, 1) == {new} and kept(world) == {1: {lost}}
 
 
-def test_no_view_is_forced_while_a_member_has_an_older_release() -> None:
-    """That member would give the view's entries other versions."""
+def test_no_view_is_forced_while_a_member_does_not_know_the_configured_votes() -> None:
+    """That member has not read corosync.conf."""
     world = cluster(1, 1, 1, 1)
     ballot_of = world.ballot_of
 

@@ -43,7 +43,7 @@ class Upgrades(World):
 
     def wire_of(self, node: Node) -> Wire:
         oldest, newest = package = self.packages[node.id]
-        name = "" if package == OLD else f"0.{newest}.0"  # the first package does not report its version
+        name = f"{newest}.0"
         return Wire(name, {version: ALL_FORMATS[version] for version in range(oldest, newest + 1)})
 
     def install(self, node: Node, package: Package) -> None:
@@ -121,11 +121,11 @@ def test_packages_without_a_common_version_say_which_node_needs_which(behind: tu
         world.install(world.nodes[number], NEWEST)
     world.run_without_faults(5)
     ahead = [world.nodes[number].replica for number in sorted(set(world.nodes) - set(behind))]
-    names = ", ".join(f"n{number} (now 0.1.0)" for number in behind)
+    names = ", ".join(f"n{number} (now 3.0)" for number in behind)
     for replica in ahead:
         assert not replica.status.writable
         assert f"upgrade the package 'kvorum' on {names} to the version of n" in replica.status.reason
-        assert replica.status.reason.endswith(", 0.6.0")
+        assert replica.status.reason.endswith(", 6.0")
     refused = [world.clients.request(node, "own") for node in world.nodes.values()]
     world.run_without_faults(12)
     assert {world.clients.requests[number].outcome for number in refused} == {Outcome.NO_QUORUM}

@@ -10,10 +10,8 @@ from guest_copies import LOCAL, power
 from three_nodes import TaskFailed, ThreeNodes, until
 from way_back import go_back, undo
 
-from kvorum.backup.places import lister
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.lifecycle import power as lifecycle
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
@@ -70,10 +68,6 @@ async def test_going_back_keeps_the_disk_that_its_question_names(three_nodes: Th
     await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
     volume = nodes.config(100).disks["scsi1"].file
     await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi1": f"{volume},backup=0"})
-    with pytest.MonkeyPatch.context() as patch:
-        old = NodeVersions([NodeVersion("n1", True, Advertised("0.5.0"))])
-        patch.setattr(reader, "node_versions", lambda _: old)
-        assert "detaches" not in (await nodes.call("GET", PATH))["entries"][0]
     assert "scsi1: that data stays" in await act(nodes, "go-back", "backup")
     assert nodes.config(100).settings["unused0"] == volume
     assert volume in [row["volid"] for row in await nodes.call("GET", "/nodes/n1/storage/local/content")]
@@ -209,10 +203,6 @@ async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named
 
     await nodes["n3"].kill()
     assert (await nodes.call("GET", PATH))["unseen"] == [{"node": "n3", "reason": "offline"}]
-    monkeypatch.setattr(lister, "PATH", "/kvorum/nodes/{node}/unknown-to-an-older-release")
-    assert {"node": "n2", "storage": "local", "reason": "too-old"} in (await nodes.call("GET", PATH))[
-        "unseen"
-    ]
     monkeypatch.setattr(nodes["n1"].service(Storages), "content", hang)
     monkeypatch.setattr(reader, "ANSWER_S", 0.2)
     assert {"storage": "shared", "reason": "silent"} in (await nodes.call("GET", PATH))["unseen"]
@@ -230,7 +220,7 @@ async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(thre
     file.write_bytes(file.read_bytes()[:-40])
     assert "restored from n2/local" in await act(nodes, "go-back", "backup"), "its size shows the damage"
     await power(nodes, "stop")
-    attributes.size_path(file).unlink()  # as with a backup of an earlier release
+    attributes.size_path(file).unlink()  # as with a backup that has no such file
     with pytest.raises(TaskFailed, match="is incomplete"):
         await act(nodes, "go-back", "backup")
     assert "restored from n2/local" in await act(nodes, "go-back", "backup")

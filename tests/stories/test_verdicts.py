@@ -130,7 +130,7 @@ async def test_the_verdict_judges_the_disks_in_a_backup_and_its_device(
     await gaps_are(beside, lacks)
 
     await cluster[HOME].kill()
-    await cluster.store.write("backup-state.json", "{}")  # an earlier release has recorded no disks
+    await cluster.store.write("backup-state.json", "{}")  # no disks are recorded
     await gaps_are()
     monkeypatch.setattr(backup_lister, "FOLDER_EVERY_S", 0.1)
     await cluster[HOME].boot()
@@ -165,6 +165,6 @@ async def test_what_a_guest_does_not_need_is_no_gap_and_is_not_inherited(three_n
     file = cluster.store.read("waivers/100")
     await cluster.run("DELETE", cluster.vm(100))
     assert file is not None and cluster.store.read(file.path) is None
-    await cluster.store.write(file.path, file.text)  # Kvorum 0.4 leaves it behind
+    await cluster.store.write(file.path, file.text)  # the file has outlasted its guest
     await cluster.create(100)
     assert await codes() == ["backup-none", "ha-none", "gap"]

@@ -61,7 +61,7 @@ class Credentials:
     """``USER@REALM!TOKENID=SECRET``"""
     node_ticket: str = ""
     parameters_signature: str = ""
-    """The calling node's signature of the parameters. Nodes with version 0.1.0 send none."""
+    """The calling node's signature of the parameters."""
 
     def __bool__(self) -> bool:
         return bool(self.ticket or self.token or self.node_ticket)
@@ -266,16 +266,13 @@ class Authentication:
         return parameters_signature(self._keys.private, ticket, parameters, secrets.token_hex(16))
 
     def check_parameters(
-        self, credentials: Credentials, parameters: Sequence[tuple[str, str]], *, required: bool, once: bool
+        self, credentials: Credentials, parameters: Sequence[tuple[str, str]], *, once: bool
     ) -> None:
         """Verify the signature of the parameters in another node's call.
 
-        If ``required`` is false, a call without a signature is accepted too. If ``once`` is true, each
-        signature is accepted only once, which prevents replays. Raises ``AuthenticationError`` if the call is
-        refused.
+        If ``once`` is true, each signature is accepted only once, which prevents replays. Raises
+        ``AuthenticationError`` if the call is refused.
         """
-        if not credentials.parameters_signature and not required:
-            return
         nonce = verified_nonce(
             self._keys.public, credentials.parameters_signature, credentials.node_ticket, parameters
         )

@@ -39,7 +39,7 @@ _OUTLIVED = {
     "/access/groups": Named.GROUP,
     "/access/realm": Named.REALM,
 }
-"""The objects whose permissions a release before 0.4 leaves behind, by the folder of their ACL path."""
+"""The objects whose permissions may have outlasted them, by the folder of their ACL path."""
 SYNC_JOB_ID, SYNC_JOB_ID_LENGTH = r"^[A-Za-z][A-Za-z0-9_-]+$", 64
 
 

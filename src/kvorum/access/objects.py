@@ -7,7 +7,7 @@ A method that removes an object removes the permissions on it in the same transa
     removal.warn(ctx)
 
 A method that creates an object calls ``warn_of_existing``. It keeps the entries that already have the name,
-because nothing tells a right that was granted in advance from one that an earlier release has left.
+because nothing tells a right that was granted in advance from one that a removed object has left.
 """
 
 from __future__ import annotations

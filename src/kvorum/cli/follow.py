@@ -3,8 +3,8 @@
 The task runs in the daemon, so it continues if the terminal is closed. The first Ctrl-C asks the daemon to
 stop the task. A second Ctrl-C ends the command and leaves the task running.
 
-The daemon normally streams the log lines and the progress. No stream is available while the daemon restarts,
-or if the task's node runs an older version. In those cases, the log is polled.
+The daemon normally streams the log lines and the progress. No stream is available while the daemon restarts.
+The log is then polled.
 """
 
 from __future__ import annotations

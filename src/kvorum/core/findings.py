@@ -16,7 +16,7 @@ class Finding:
     """One obstacle, loss, warning or unknown fact. Nodes publish findings, so fields may only be added."""
 
     code: str = ""
-    """Clients translate a finding by its code, so codes may only be added. Kvorum 0.4 publishes none."""
+    """Clients translate a finding by its code, so codes may only be added."""
     message: str = ""
     """What is the matter: a clause if there is a ``remedy``, and otherwise whole sentences."""
     remedy: str = ""

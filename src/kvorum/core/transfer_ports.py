@@ -13,7 +13,7 @@ from pathlib import Path
 from kvorum.core.small_files import text_in
 
 PORTS = range(60000, 61000)
-"""The end of the range that Linux uses by default, and that releases up to 0.5 used as a whole."""
+"""The end of the range that Linux uses by default."""
 KERNELS_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 """Also applies to IPv6."""
 

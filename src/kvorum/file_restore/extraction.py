@@ -22,7 +22,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.container import inside
 from kvorum.core import plain_text, programs
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, NotImplementedHere
+from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
 from kvorum.file_restore.reader.protocol import PIECE_BYTES
 from kvorum.file_restore.sessions import ANSWER_S, Transfer
@@ -121,8 +121,6 @@ async def _begin(peers: Peers, node: str, name: Name, path: Path) -> Transfer | 
     request = {**name._asdict(), "filepath": base64.b64encode(bytes(path)).decode()}
     try:
         answer = await peers.call(node, "POST", TRANSFERS.format(node=node), request, timeout=ANSWER_S)
-    except NotImplementedHere:
-        raise KvorumError(f"Kvorum on node '{node}' is too old to send single files; upgrade it") from None
     except KvorumError as error:
         if error.cause == ErrorCode.FILES_OPENING.cause():
             return None

@@ -93,8 +93,8 @@ class Needs:
     cluster_ports: tuple[tuple[int, int], ...] = ((5405, 5414),)
     """The UDP ports of Corosync's links, of the store and of HA's heartbeats."""
     transfer_ports: tuple[int, int] = (32768, 60999)
-    """The TCP ports on which migrations and replications may arrive. A synchronous replica that was started
-    by 0.5 may have any port of the kernel's range."""
+    """The TCP ports on which migrations and replications may arrive. A synchronous replica that has run
+    through upgrades may have any port of the kernel's range."""
     networks: tuple[Span, ...] = ()
     """The networks of this node's Corosync links. Without a cluster, the network of its own address."""
     servers: tuple[Span, ...] = ()

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.core.features import FILTER_NODES, NodeVersions
 from kvorum.firewall import edits, stored
 from kvorum.firewall.document import Level
 from kvorum.firewall.stored import Target
 from kvorum.store.edits import Edit
 
 
-def spare_others(edit: Edit, cluster: Target, vmid: int, versions: NodeVersions) -> None:
+def spare_others(edit: Edit, cluster: Target, vmid: int) -> None:
     """Add to an edit that switches the firewall on: present and future nodes stay unfiltered.
 
     Raises ``Conflict`` if another guest's switch is on, or if rules wait for a confirmation. A firewall that
@@ -28,7 +27,6 @@ def spare_others(edit: Edit, cluster: Target, vmid: int, versions: NodeVersions)
             "check them, and switch it on for the whole cluster"
         ).because(ErrorCode.FIREWALL_AFFECTS_OTHERS)
     edit.update(cluster.path, edits.set_options(cluster.document(edit.text), {"filter_nodes": "0"}, (), None))
-    has_older_node = bool(versions.missing_feature_message(FILTER_NODES))  # it ignores that
     for host in (each for each in cluster.dependents if each.level is Level.HOST):
-        if has_older_node or host.resolved(edit.text).options.enable:
+        if host.resolved(edit.text).options.enable:
             edit.update(host.path, edits.set_options(host.document(edit.text), {"enable": "0"}, (), None))

@@ -29,7 +29,7 @@ from kvorum.firewall.resolve import Names, resolve_cluster, resolve_guest, resol
 from kvorum.store import Store
 
 CONSENT_FILE = "firewall/consent"
-"""Says whether the administrator knows that ``enable`` in cluster.fw has an effect. In 0.3 it had none.
+"""Says whether the administrator knows that ``enable`` in cluster.fw has an effect.
 
 The file is missing until cluster.fw enables the firewall for the first time.
 """

@@ -17,21 +17,11 @@ from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.firewall.stored import AWAITED, CONSENT_FILE, GIVEN
 from kvorum.store import Store
 from kvorum.store.edits import Edit, edit_files
-from kvorum.store.node_versions import node_versions
 
 CHECK = "firewall-consent"
 RETRY_S = 1.0
 _WHO = "root@pam"
 
-FIREWALL_OLD_NODES = ProblemType(
-    "firewall-old-nodes",
-    Severity.ERROR,
-    values="nodes",
-    message="The firewall is enabled, but the older Kvorum on {nodes} has none.",
-    remedy="Upgrade {nodes}. Until then, nothing filters the traffic there.",
-    view=View(datacenter="firewall"),
-    manual="firewall.md",
-)
 FIREWALL_UNCONFIRMED = ProblemType(
     "firewall-unconfirmed",
     Severity.WARNING,
@@ -63,12 +53,9 @@ class Upkeep:
             yield
 
     async def problems(self) -> list[Problem]:
-        """Returns why a firewall that cluster.fw enables is not in force everywhere."""
+        """Returns why a firewall that cluster.fw enables is not in force."""
         if not await in_worker(lambda: stored.enables(self._read(CLUSTER_FILE))):
             return []
-        if old := node_versions(self._store).too_old("0.4", only_known=True):
-            nodes = ", ".join(old)
-            return [FIREWALL_OLD_NODES.at(Object.cluster(), nodes=nodes)]
         if stored.is_armed(self._store) or not self._read(CONSENT_FILE):
             return []
         return [FIREWALL_UNCONFIRMED.at(Object.cluster(), command=stored.CONFIRM)]
@@ -95,12 +82,11 @@ class Upkeep:
             self._warn(f"undid a change of the firewall by {pending.user}, because nobody confirmed it")
 
     def _settle_consent(self, edit: Edit, text: str, is_on: bool) -> None:
-        """Whoever enables the firewall while all nodes have one means it. An older file proves nothing."""
+        """Whoever enables the firewall under this daemon means it. A file found enabled proves nothing."""
         if edit.text(CLUSTER_FILE) != text:
             return  # the change brings another step
         if not is_on:
             if not stored.has_consent(edit.text(CONSENT_FILE)):
                 edit.delete(CONSENT_FILE)
         elif not edit.text(CONSENT_FILE):
-            is_meant = self._saw_it_off and not node_versions(self._store).too_old("0.4")
-            edit.write(CONSENT_FILE, GIVEN if is_meant else AWAITED)
+            edit.write(CONSENT_FILE, GIVEN if self._saw_it_off else AWAITED)

@@ -100,8 +100,6 @@ class Code(StrEnum):
         "down.",
     )
     """A live migration between processors of two vendors."""
-    VERSION = ("version", "Version of Kvorum – {message}; {remedy}.")
-    """The node's version of Kvorum."""
     QEMU = ("qemu", "QEMU – {message}; {remedy}.")
     CLONE = "linked-clone"
     """A linked clone that a migration turns into a full copy."""
@@ -189,7 +187,7 @@ class Offer(msgspec.Struct, frozen=True):
     device_paths: Mapping[str, bool] = {}
     """Whether the node has each device that a container of the cluster names, by its path."""
 
-    # The facts for a rehearsal. Kvorum 0.4 publishes none of them, and their defaults refuse nothing.
+    # The facts for a rehearsal. Their defaults refuse nothing.
     qemu_version: str = ""
     machines: Mapping[str, str] = {}
     machine_types: frozenset[str] = frozenset()

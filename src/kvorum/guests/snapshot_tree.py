@@ -51,7 +51,7 @@ CURRENT = "current"
 EXPIRY = "snapexpiry"
 """The key by which a snapshot goes by itself: ``NAME,until=UNIX_SECONDS`` or ``NAME,job=ID``.
 
-The value names its snapshot, because a rollback by Kvorum 0.5 passes unknown keys on to later snapshots.
+The value names its snapshot, so a key that was copied into another snapshot has no effect there.
 """
 UNDO_S = 24 * 3600
 """How long the state from before going back is kept."""

@@ -1,7 +1,7 @@
 """Stores that a guest needs no HA, or no backup.
 
-The file ``waivers/VMID`` has the guest's identity, and then the words ``ha`` and ``backup``. Kvorum 0.4
-leaves the file behind when it destroys a guest, so the file counts only for the guest with that identity.
+The file ``waivers/VMID`` has the guest's identity, and then the words ``ha`` and ``backup``. The file may
+have outlasted its guest, so it counts only for the guest with that identity.
 """
 
 from __future__ import annotations

@@ -131,7 +131,7 @@ class Result(StrEnum):
     For example, the order was meant for a stopped guest, but the guest is running.
     """
     DAMAGED = "damaged"
-    """The start has failed for a missing or damaged local disk. Needs the feature ``DAMAGED_DISKS``."""
+    """The start has failed for a missing or damaged local disk."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,8 +25,7 @@ failed task has `cause` in its status, in the task lists, and in the event `end`
 The answer to a successful change can have `warnings`. `warning_causes` then maps the text of each warning
 that has a code to its cause.
 
-Show `message` if the code is missing or unknown to you. A node with Kvorum 0.2 sends no codes, and later
-versions may add some.
+Show `message` if the code is missing or unknown to you. Later versions may add codes.
 
 | code | values | meaning |
 |---|---|---|

@@ -1,7 +1,7 @@
 """Decides whether the lab's nodes get /dev/kvm.
 
 Some hosts offer /dev/kvm without the processor's virtualization, and that KVM can't run Linux. The nodes get
-no device there, so that nodes with an older version of Kvorum emulate too.
+no device there, so that they emulate.
 """
 
 from __future__ import annotations

@@ -13,7 +13,6 @@ from kvorum.guests.status.statistics import KEY, SILENT, encode_records
 from kvorum.lifecycle import stray_qemus
 from kvorum.lifecycle.stray_qemus import StrayReporter
 from kvorum.store import Store, viewers
-from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -70,9 +69,8 @@ class Publisher:
         is_viewed = bool(self._vmids) and viewers.exist(store)
         # Publish the strays first. If a guest's configuration has just been moved away, the guest then
         # enters the list of strays before it leaves the other list, so it is never missing from both.
-        compressed = not node_versions(store).too_old("0.2")
         for key, records in ((stray_qemus.KEY, strays), (KEY, own)):
-            data = encode_records(records, compressed=compressed)
+            data = encode_records(records)
             store.keep_published(key, data, VIEWED_TTL_S if is_viewed else TTL_S)
         # No event tells that a migration has left a stray, that one was unmounted, or that QEMU got SIGCONT.
         steady = sum(record.uptime >= BOOT_S and record.qmpstatus != SILENT for record in own)

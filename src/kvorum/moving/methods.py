@@ -8,7 +8,6 @@ from pathlib import Path
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import NETWORKS
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
@@ -38,7 +37,6 @@ from kvorum.sdn.host import Host
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.node_versions import check_peers, node_versions
 
 _PATH = "/kvorum/move-in"
 _OWN = "."
@@ -120,10 +118,8 @@ def _start(
 
 
 async def _read(ctx: Context, p: Source) -> tuple[Archive, dict[str, Host]]:
-    check_peers(ctx.store, "A move from Proxmox VE")
     content = await asyncio.to_thread(archive.read, Path(p.archive))
-    is_able = not node_versions(ctx.store).missing_feature_message(NETWORKS)
-    return content, await changes.survey(ctx) if is_able and networks.has_vnets(content) else {}
+    return content, await changes.survey(ctx) if networks.has_vnets(content) else {}
 
 
 @method("POST", f"{_PATH}/plan", permission=RootOnly(), protected=True,

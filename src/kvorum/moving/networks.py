@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import NETWORKS, SMALL_MTU
 from kvorum.moving.archive import Archive
 from kvorum.moving.cluster_files import KEPT, VNET_RULES
 from kvorum.moving.plan import Move, Part, joined
@@ -18,7 +17,6 @@ from kvorum.network.vnets import config, ipam, model
 from kvorum.network.vnets.config import Entries, Kind, Options
 from kvorum.sdn import changes, checks
 from kvorum.sdn.host import Host
-from kvorum.store.node_versions import node_versions
 
 _OLD_LEASES = "priv/ipam.db"
 _STATE = ("sdn/.lock", "sdn/mac-cache.json", "priv/macs.db")
@@ -167,10 +165,6 @@ def _apply(move: Move, wanted: Entries, hosts: Mapping[str, Host]) -> None:
             else:
                 entries = more
     if entries == present:
-        return
-    feature = SMALL_MTU if model.has_small_mtu(entries) else NETWORKS
-    if cause := node_versions(edit.store).missing_feature_message(feature):
-        move.plan.add(Part.NOTE, f"the networks wait for {_APPLY}: {cause}")
         return
     version = max(config.decode_running(edit.text(config.RUNNING))[1], edit.store.version) + 1
     edit.write(config.RUNNING, config.encode_running(entries, version))

@@ -34,11 +34,8 @@ class NodeRecord(msgspec.Struct, frozen=True):
     """The accelerator for the node's guests: ``kvm`` or ``tcg``; empty while unknown."""
     wait: float = 0.0
     """The fraction of time for which cores were idle and waiting for disks."""
-    features: tuple[str, ...] | None = None
-    """The features that the node supports (see ``core.features``).
-
-    ``None`` if the node runs Kvorum 0.1.0, which publishes no features.
-    """
+    features: tuple[str, ...] = ()
+    """The features that the node supports (see ``core.features``)."""
 
 
 def encode(record: NodeRecord) -> bytes:

@@ -1,6 +1,6 @@
 """Derives problems from what every node knows about the cluster. Does no I/O.
 
-These problems need no check, so they are found also for nodes that are offline or run an older version.
+These problems need no check, so they are found also for nodes that are offline.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 from kvorum.store.absences import Absence, Kind, moment
 
-_REPORTS_SINCE = "0.3"
 _FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-old-replica", "slow-watchdog"})
 """The codes whose messages begin with "If node ... fails"."""
 _OF_ONLINE_NODE = _FORECASTS | {"api-port-closed", "migration-ports-closed"}
@@ -63,16 +62,6 @@ NODE_AWAY = ProblemType(
     },
     manual="sleep.md",
     note="What follows from a planned absence is only a notice.",
-)
-NODE_TOO_OLD = ProblemType(
-    "node-too-old",
-    Severity.NOTICE,
-    values="node version needed",
-    message="Node {node} runs Kvorum {version}, which does not report its problems.",
-    remedy="Upgrade {node} to Kvorum {needed} or newer.",
-    view=View(node="shell"),
-    traits=Trait.UNSETTLED,
-    manual="troubleshooting.md",
 )
 NODE_SILENT = ProblemType(
     "node-silent",
@@ -213,7 +202,6 @@ class Entry(NamedTuple):
 def reported(
     local: str,
     membership: Membership,
-    versions: NodeVersions,
     reports: Mapping[str, bytes],
     planned: Mapping[str, Absence],
 ) -> Iterator[Entry]:
@@ -221,8 +209,6 @@ def reported(
 
     ``local`` is the node that answers. The last report of an offline node is ignored.
     """
-    advertised = {entry.node: entry.advertised for entry in versions.nodes}
-    too_old = versions.too_old(_REPORTS_SINCE)
     if not membership.quorate:
         yield Entry(_read_only(local, membership.reason), (local,))
     for node in sorted({local, *membership.nodes}):
@@ -230,13 +216,6 @@ def reported(
             yield Entry(_away(node, planned[node]), (node,))
         elif node != local and not membership.is_online(node):
             yield Entry(NODE_OFFLINE.at(Object.node(node), node=node), (node,))
-        elif node in too_old:
-            yield Entry(
-                NODE_TOO_OLD.at(
-                    Object.node(node), node=node, version=advertised[node].version, needed=_REPORTS_SINCE
-                ),
-                (node,),
-            )
         elif (problems := report.decode(node, reports.get(node, b""))) is None:
             yield Entry(NODE_SILENT.at(Object.node(node), node=node), (node,))
         else:

@@ -79,7 +79,7 @@ def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     online = {store.node, *membership.online}
     measured = watch.decode({n: data for n, data in store.published(watch.KEY).items() if n in online})
     measured |= {node: watch.Report() for node in sorted(online - measured.keys())}
-    yield from cluster.reported(store.node, membership, versions, reports, absences.planned(store))
+    yield from cluster.reported(store.node, membership, reports, absences.planned(store))
     yield from map(cluster.unstable, outages.unstable(store))
     yield from _of_ha(store, online)
     yield from cluster.versions_differ(versions)

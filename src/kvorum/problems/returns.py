@@ -12,9 +12,7 @@ from kvorum.problems import report
 from kvorum.problems.causes import AWAY, RETURNING, Cause, by_cause, has_trait, risks_data
 from kvorum.problems.findings import has_ha, listed, surroundings
 from kvorum.replication.records.config import jobs
-from kvorum.replication.records.freshness_reader import CATCH_UP_KEY
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 CALM_S = 1.5 * TICK_S
 """For so long, nothing may have waited for the node. Each check has then run since its return."""
@@ -65,8 +63,6 @@ def register(conditions: Conditions, store: Store) -> None:
     async def find(lost: Collection[str], now: float) -> Collection[str]:
         if not (members := [node for node in lost if node in store.membership.nodes]):
             return returns.step((), (), now)
-        if store.published(CATCH_UP_KEY).keys() & node_versions(store).too_old("0.5"):
-            return members  # such a node has no entry for a replica that catches up
         findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
         return returns.step(members, by_cause(findings, surroundings(store)), now)
 

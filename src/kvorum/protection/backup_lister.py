@@ -264,7 +264,7 @@ class BackupLister:
 
 
 def _backups_made(file: File | None) -> Mapping[tuple[str, str], Collection[float]]:
-    """Returns the starts of the guests' last backups, by storage and node. Kvorum 0.3 records neither."""
+    """Returns the starts of the guests' last backups, by storage and node. A record may lack both."""
     made: dict[tuple[str, str], set[float]] = {}
     for state in overdue.decode(file.data).values() if file is not None else ():
         if state.last_success:

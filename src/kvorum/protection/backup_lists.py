@@ -46,7 +46,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     tested_backup: int = 0
     """The start of the backup that was tested last."""
     disks: tuple[str, ...] | None = None
-    """The keys of the newest backup's disks. ``None`` until they are known, and from Kvorum 0.4."""
+    """The keys of the newest backup's disks. ``None`` until they are known."""
     unreadable: bool = False
     """Whether the attempt to read them from the backup has failed."""
     name: int = 0
@@ -176,8 +176,6 @@ class Silence(StrEnum):
     UNREACHABLE = "unreachable"
     UNUSABLE = "unusable"
     """The storage is disabled, takes no backups, or does not exist."""
-    TOO_OLD = "too-old"
-    """The storage's node has a version of Kvorum that publishes no lists."""
     UNLISTED = "unlisted"
     """The storage is being listed."""
 
@@ -187,7 +185,6 @@ class Nodes(NamedTuple):
 
     names: Sequence[str]
     online: Collection[str]
-    too_old: Collection[str]
     answering: Mapping[tuple[str, str], bool]
     """Whether a storage has answered its latest probe, by storage and node. A new storage has had none."""
 
@@ -255,7 +252,7 @@ def _newest(
         return Silence.UNREACHABLE if False in answers.values() else Silence.UNLISTED
     found = (each for node in reaching if (each := lists.get(node, {}).get(place.storage)))
     if (newest := max(found, key=lambda each: each.at, default=None)) is None:
-        return Silence.TOO_OLD if all(node in nodes.too_old for node in reaching) else Silence.UNLISTED
+        return Silence.UNLISTED
     return Silence.UNREACHABLE if newest.entries is None else newest
 
 

@@ -183,7 +183,7 @@ class Code(StrEnum):
         Level.GAP,
         "the newest lacks {names}",
         meaning="The newest backup lacks a disk that was added, included or replaced since. A "
-        "replacement by Kvorum 0.4 or in an editor is not noticed.",
+        "replacement in an editor is not noticed.",
     )
     BACKUP_LEAVES_OUT = _Declared(
         "backup-leaves-out",
@@ -422,7 +422,6 @@ CAUSES = {
     "sleep": "sleeps",
     "unreachable": "the storage does not answer",
     "unusable": "the storage is disabled or gone",
-    "too-old": "the node needs an upgrade",
     "unlisted": "being checked",
     "unreadable": "the backup can't be read",
     "damaged": "damaged",

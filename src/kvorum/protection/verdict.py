@@ -289,7 +289,7 @@ def _missing_copies(
         elif silence is None:
             time = next((entry.time for each, entry in sound if each == place), None)
             yield structs.replace(found, code=Code.BACKUP_COPY_MISSING, time=time)
-        elif silence in (Silence.UNLISTED, Silence.TOO_OLD):
+        elif silence is Silence.UNLISTED:
             yield structs.replace(found, code=Code.BACKUP_UNKNOWN, level=Level.UNKNOWN, cause=silence)
         else:
             yield found
@@ -369,7 +369,7 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
         return unknown(place, Silence.UNLISTED) if is_outdated else None
     if record.ended or any(job.has_folder for job in jobs):
         return Statement(Code.BACKUP_UNKNOWN, Level.UNKNOWN, cause="folder")
-    # Kvorum 0.3 does not record where a backup went.
+    # A record without an end does not say where the backup went.
     places = sorted(stock.silent, key=lambda place: (place.node != facts.node, place))
     return unknown(places[0], stock.silent[places[0]]) if places else None
 

@@ -38,7 +38,6 @@ from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.storage import StorageConfig, StorageEntry, identities, statistics
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import File, Store, absences
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 
 _BATCH = 50
@@ -180,7 +179,6 @@ class Verdicts:
         nodes = Nodes(
             sorted({store.node, *membership.nodes}),
             {store.node, *membership.online},
-            set(node_versions(store).too_old("0.4", only_known=True)),
             {(each.storage, node): each.available for node in records for each in records[node]},
         )
         storages = self._storages.of(store.read("storage.cfg"))

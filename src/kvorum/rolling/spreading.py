@@ -24,7 +24,6 @@ from kvorum.node.updates.service import Updates
 from kvorum.rolling import stored
 from kvorum.rolling.record import State
 from kvorum.store import Store
-from kvorum.store.node_versions import check_peers, node_versions
 from kvorum.tasks.remote import ASK_TIMEOUT_S
 
 TASK = "clusterpackage"
@@ -85,7 +84,6 @@ class Spreader:
         """Receive and check a file. Returns the task that gives it to the nodes."""
         self._updates.require_own_host()
         self._check_cluster()
-        check_peers(self._store, "An update from a package file")
         arrived = await self._files.receive(chunks, sha256)
         version, online = arrived.package.version, self._store.membership.online
         try:
@@ -140,8 +138,7 @@ class Spreader:
     async def withdraw(self) -> None:
         """Delete the package file on all online nodes."""
         self._check_cluster()
-        old = node_versions(self._store).too_old()
-        await self._remove_on([n for n in self._store.membership.online if n not in old])
+        await self._remove_on(self._store.membership.online)
 
     async def _remove_on(self, nodes: Sequence[str]) -> None:
         failures = []

@@ -16,7 +16,6 @@ import msgspec
 
 from kvorum.access import objects
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.core.features import NETWORKS, SMALL_MTU
 from kvorum.core.reconciler import until
 from kvorum.firewall import needs
 from kvorum.firewall.changes import users_of_vnet
@@ -29,7 +28,6 @@ from kvorum.network.vnets.values import IPV6_MTU
 from kvorum.sdn import checks
 from kvorum.sdn.host import Host, is_ipv4
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import need_feature
 
 LOCK = "sdn/.lock"
 SURVEY = "/kvorum/nodes/{node}/sdn/survey"
@@ -110,11 +108,8 @@ async def survey(ctx: Context, address: IPv4Address | None = None) -> dict[str, 
 async def apply(ctx: Context, change: Change) -> Networks:
     """Put entries into force, and return the networks. Raises ``KvorumError``."""
     store = ctx.store
-    await need_feature(store, NETWORKS)
     hosts = _with_servers(store, await survey(ctx))
     planned = change(Edit(store), hosts)
-    if model.has_small_mtu(planned):
-        await need_feature(store, SMALL_MTU)
     await _check_addresses(ctx, model.build(planned))
 
     def write(edit: Edit) -> tuple[Networks, list[objects.Removal]]:

@@ -128,7 +128,7 @@ class Agent:
         entries = chosen.holding(self._storages, self._store.node, "images")
         snapshots = [each.id for each in entries if chosen.format_with_snapshots(self._storages, each)]
         vote = device.present if device else None
-        return Facts(facts.version, no_kvm, bridges, used, errors, snapshots, vote, tries_windows=True)
+        return Facts(facts.version, no_kvm, bridges, used, errors, snapshots, vote)
 
     async def _bridges(self) -> dict[str, Bridge]:
         links = await asyncio.to_thread(kernel.read)

@@ -13,7 +13,6 @@ from kvorum.cluster.keys.node_files import local_addresses
 from kvorum.cluster.votes.current import configuration_of, present_shape
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import SELFTEST
 from kvorum.core.guest_types import named
 from kvorum.guests.fit import local_disks
 from kvorum.guests.registry import containers
@@ -37,7 +36,6 @@ from kvorum.rolling.record import State
 from kvorum.storage import Storages
 from kvorum.storage.problems import fragility
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 
 _CEPH = Path("/var/lib/ceph")
@@ -56,8 +54,6 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
         return [f"Another node must watch {node}, so this test needs a cluster."]
     if offline := sorted({*membership.nodes} - {*membership.online}):
         return [f"This test needs all nodes. Start {', '.join(offline)} first."]
-    if message := node_versions(store).missing_feature_message(SELFTEST):
-        return [message]
     if (update := stored.read_usable(store)) and update.state is State.RUNNING:
         return ["An update of the cluster is running, and may reboot another node. Wait for its end."]
     found = []

@@ -71,7 +71,6 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
     "not-tested": {
         "interrupted": "the self-test has not got this far",
         "offline": "the node is offline",
-        "too-old": "the node needs Kvorum {version}",
         "alone": "needs a second node that has it",
         "no-bridge": "the node has no such bridge",
         "internal": "the bridge has no port on any node",

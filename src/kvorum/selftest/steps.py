@@ -38,8 +38,8 @@ class Facts(msgspec.Struct, frozen=True):
     """The storages on which a VM can have snapshots and replicas."""
     has_device_vote: bool | None
     """``None`` without a QDevice."""
-    tries_windows: bool = False
-    """Whether the node knows the steps for a VM with Windows' settings. Release 0.5 does not."""
+    tries_windows: bool = True
+    """Only a node with Kvorum 0.6 reads this. Without it, that node would skip Windows' settings."""
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True):

@@ -13,7 +13,6 @@ from kvorum.backup.restore_test.isolation import FIRST_ID, IDS
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import SELFTEST
 from kvorum.core.reconciler import until
 from kvorum.guests.registry import owners
 from kvorum.interface import Context, TaskLog
@@ -28,7 +27,6 @@ from kvorum.selftest.steps import Facts, OnNode, Probe
 from kvorum.selftest.sweeper import Sweeper
 from kvorum.selftest.trial import Trial, try_windows
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import node_versions
 
 NODES_AT_ONCE = 4
 CLEAN_UP_S, LAST_SAVE_S = 180.0, 2.0
@@ -125,8 +123,6 @@ async def _survey(session: Session, node: str) -> None:
     with session.trying(Place("node", node)) as place:
         if node != store.node and not store.membership.is_online(node):
             session.add(place.row("offline"))
-        elif node != store.node and not node_versions(store).has(node, SELFTEST):
-            session.add(place.row("too-old", version=SELFTEST.since))
         else:
             facts = session.facts[node] = await ask(session.ctx, node, OnNode("survey"), Facts)
             if facts.has_device_vote is not None:
@@ -209,7 +205,7 @@ async def _trials(session: Session, vmids: Iterator[int]) -> None:
             session.log.progress(0.1 + 0.8 * len(done) / sum(map(len, vms.values())))
         ran = {row.subject for row in session.rows if (row.node, row.code) == (node, "ran")}
         entries = sorted((vm.entry for vm in vms[node] if vm.entry.id in ran), key=lambda each: each.shared)
-        if entries and session.facts[node].tries_windows:
+        if entries:
             async with turns:
                 session.log.line(f"Testing Windows' settings on {node}.")
                 await try_windows(session, Vm(session, next(vmids), node, entries[0]))

@@ -15,10 +15,7 @@ _WRITES = 10
 
 
 async def try_windows(session: Session, vm: Vm) -> None:
-    """Start a new VM once with Windows' settings, and add the row.
-
-    The row has the check ``run`` without a storage, because release 0.5 can't read a report with a new check.
-    """
+    """Start a new VM once with Windows' settings, and add the row: the check ``run`` without a storage."""
     place = Place("run", vm.home)
     try:
         await vm.do("create-windows", vm.entry.id)

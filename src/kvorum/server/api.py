@@ -46,7 +46,6 @@ from kvorum.server.forward import FORWARDED, DaemonForwarder, NodeForwarder
 from kvorum.server.sockets import is_websocket_request, serve_websocket
 from kvorum.server.uploaded import UploadedFile
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks.follow import Follower
 
 PREFIX = "/api2/"
@@ -183,7 +182,6 @@ class Api:
             self._authentication.check_parameters(
                 creds,
                 parameters,
-                required=not node_versions(self._store).too_old("0.2"),
                 once=request.method == hdrs.METH_POST,  # refuse a replayed POST; other verbs may be retried
             )
         self._caller.authorise(match, identity, parameters)

@@ -17,7 +17,6 @@ from kvorum.backup.places.model import Place
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import SETTINGS_BACKUP
 from kvorum.core.recovery import Log
 from kvorum.interface import ROOT, Peers
 from kvorum.moving import archive, before_move
@@ -29,7 +28,6 @@ from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.store import Edit, File, Store, edit_files, restore_marker
-from kvorum.store.node_versions import node_versions
 
 NODE_BYTES = 8 << 20
 """The limit for one node's own files."""
@@ -103,11 +101,6 @@ class Saver(ClusterSettings):
             request, path = {"storage": place.storage, "rules": text}, PATH.format(node=place.node)
             await self._peers.call(place.node, "POST", path, request, timeout=3 * READ_S)
             log.line(f"the cluster's settings are also on node '{place.node}'")
-
-    def _can_answer(self, node: str) -> bool:
-        return self._store.membership.is_online(node) and node_versions(self._store).has(
-            node, SETTINGS_BACKUP
-        )
 
     async def save(self, storage: str, rules: Mapping[str, int], log: Log, run_of: str = "") -> None:
         """Write an archive, read it back, and then apply the retention. Raises ``KvorumError``.
@@ -193,7 +186,7 @@ class Saver(ClusterSettings):
     async def _of(self, node: str, key: Key, log: Log) -> Mapping[str, Saved] | None:
         if node == self._store.node:
             token: object = await self.encrypted_files()
-        elif not self._can_answer(node):
+        elif not self._store.membership.is_online(node):
             return None
         else:
             try:

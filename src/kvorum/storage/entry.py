@@ -30,7 +30,7 @@ class KindDeclaration:
     saved_despite_failure: ClassVar[bool] = False
     """Whether a new storage that fails its test is saved, with a warning.
 
-    Only the kinds of Kvorum 0.2 set this, because scripts add them before their servers or disks are ready.
+    A kind sets this if scripts add it before its server or its disks are ready.
     """
     settings: ClassVar[tuple[Setting, ...]] = ()
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""

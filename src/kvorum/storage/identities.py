@@ -28,7 +28,7 @@ from kvorum.storage.model import Volume
 from kvorum.store import Edit, File, Store, edit_files
 
 ORIGINAL = "0"
-"""The identity of a VM that has no file: Kvorum 0.2 has created it, or somebody has written it by hand."""
+"""The identity of a VM that has no file: it is older than the identities, or was written by hand."""
 _TOKEN = re.compile(r"(\d{1,12})(?:-[0-9a-f]{16})?", re.ASCII)
 _DRIVE = re.compile(
     r"^(?:(?:ide|sata|scsi|virtio|unused|efidisk|tpmstate|mp)\d+|vmstate|rootfs)\s*:(.*)$", re.MULTILINE

@@ -60,7 +60,7 @@ from kvorum.store.protocol.events import (
 from kvorum.store.protocol.messages import Ballot, Lease
 from kvorum.store.protocol.replica import Replica
 from kvorum.store.protocol.wire import Wire
-from kvorum.store.published_values import RENEWAL, PublishedValues
+from kvorum.store.published_values import PublishedValues
 from kvorum.store.tree import Tree, TreeConflict
 
 log = logging.getLogger(__name__)
@@ -111,8 +111,6 @@ class ReplicaDriver:
         self._listeners: list[Callable[[ListenerEvent], None]] = []
         self._stopping = False
         self.values = PublishedValues()
-        self.renewing: set[str] = set()
-        """The nodes that have sent a renewal of their values since the members last changed."""
         self._own_values = PublishedValues()
         """The newest values that this node has published, kept so that they can be sent to new members.
 
@@ -340,7 +338,6 @@ class ReplicaDriver:
                     log.warning("%s", text)
                 case Published(node, key, value, ttl):
                     self.values.add(node, key, value, ttl)
-                    self.renewing.update([node] if key == RENEWAL else ())
                     self._notify_listeners(effect)
                 case StatusChanged(status):
                     self._on_status(status, old_members)
@@ -351,8 +348,6 @@ class ReplicaDriver:
     def _on_status(self, status: Status, old_members: frozenset[int]) -> None:
         refusing = not (status.writable or status.changing)
         log.log(logging.WARNING if refusing else logging.INFO, "store: %s", status.reason or "writable")
-        if status.members != old_members:
-            self.renewing.clear()
         if status.members - old_members:
             self._loop.call_soon(self._publish_again)
 

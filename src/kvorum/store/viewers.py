@@ -8,7 +8,6 @@
 from __future__ import annotations
 
 from kvorum.store.api import Store
-from kvorum.store.node_versions import node_versions
 
 KEY = "viewers"
 SIGN = KEY, b"1", 30.0
@@ -18,5 +17,5 @@ LIVELY_S = 1.2
 
 
 def exist(store: Store) -> bool:
-    """Returns whether a page may be open on any node. A node with release 0.4 does not tell."""
-    return bool(store.published(KEY)) or any(node.online for node in node_versions(store).outdated())
+    """Returns whether a page may be open on any node."""
+    return bool(store.published(KEY))

@@ -26,20 +26,17 @@ from kvorum.storage.space import shortage
 from kvorum.timeline.plan import Code, Effect, Facts, Target, Wishes, effect
 
 
-async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes, *, is_old: bool) -> Facts:
-    """Returns the facts. This is the guest's node, unless that ``is_old``, or the guest switches disks.
+async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes) -> Facts:
+    """Returns the facts. This is the guest's node, unless the guest switches disks.
 
     Raises ``KvorumError`` if the guest can't go back at all.
     """
     if (file := Registry(ctx.store).find_file(vmid)) is None:
-        return Facts(is_old=is_old)
+        return Facts()
     config = parse_config(vmid, file.text, file.path)
-    facts = Facts(config, has_firewall=bool(firewall.read(ctx.store, vmid)), is_old=is_old)
+    facts = Facts(config, has_firewall=bool(firewall.read(ctx.store, vmid)))
     if target.way == "switch":
         return await _from_other_nodes(ctx, vmid, target, facts)
-    if is_old:
-        obstacle = None if target.way == "replica" else effect(Code.OLD_NODE, [target.node])
-        return await _from_other_nodes(ctx, vmid, target, replace(facts, obstacle=obstacle))
     facts = replace(facts, runs=ctx.service(GuestManager).running(vmid) is not None)
     if target.way == "replica":
         return replace(facts, obstacle=_obstacle_on_target(ctx, target))
@@ -61,7 +58,7 @@ async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Fact
 
     survey = await ctx.service(Inventory).survey(vmid)
     facts = replace(facts, runs=any(holding.runs for holding in survey.holdings.values()))
-    if target.way != "switch" or target.entry.copy is None:
+    if target.entry.copy is None:
         return facts
     for copy in survey.copies:
         if (copy.id, copy.node) == (target.entry.copy["copy"], target.node) and survey.replaces_disks(copy):

@@ -10,7 +10,6 @@ from kvorum.interface import Context, Work
 from kvorum.operations.container import restore as container_restore
 from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.operations.snapshots import requests
-from kvorum.store.node_versions import node_versions
 from kvorum.timeline import facts as finding
 from kvorum.timeline import model, reader
 from kvorum.timeline.plan import Code, Facts, Plan, Target, Wishes, plan_of, target_of
@@ -20,10 +19,9 @@ async def plan(ctx: Context, vmid: int, wishes: Wishes) -> tuple[Plan, Target, F
     """Returns the plan, and what it rests on. Changes nothing. Raises ``KvorumError``."""
     timeline = await reader.read(ctx, vmid, with_backups=model.may_be_backup(wishes.state))
     target = target_of(timeline, vmid, wishes)
-    is_old = target.node != ctx.store.node and target.node in node_versions(ctx.store).too_old("0.6")
-    if target.node != ctx.store.node and target.way != "switch" and not is_old:
+    if target.node != ctx.store.node and target.way != "switch":
         raise HandledBy(target.node)
-    facts = await finding.gather(ctx, vmid, target, wishes, is_old=is_old)
+    facts = await finding.gather(ctx, vmid, target, wishes)
     return plan_of(timeline, target, wishes, facts), target, facts
 
 
@@ -34,8 +32,8 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
         raise ParameterError({"digest": f"{made.loses[0].text} To accept the plan, give its digest"})
     if digest not in (None, made.digest):
         raise Conflict(f"guest {vmid} has changed since the plan was made; look at the new plan")
-    if facts.is_old or made.way in ("replica", "switch"):
-        raise HandledBy(made.node, *_request(vmid, made, target, wishes, facts))
+    if made.way in ("replica", "switch"):
+        raise HandledBy(made.node, *_request(vmid, made, target, wishes))
     if name := target.entry.snapshot:
         extras = requests.Extras(
             shuts_down=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),
@@ -53,29 +51,14 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
     return await ctx.service(Restoring).work(ctx, options)
 
 
-def _request(
-    vmid: int, made: Plan, target: Target, wishes: Wishes, facts: Facts
-) -> tuple[str, dict[str, str]]:
-    """Returns the path and the parameters of the method that carries a plan out. Kvorum 0.5 has it too."""
-    entry, place, node = target.entry, target.places[0], made.node
-    start = {"start": str(int(bool(made.start)))}
-    power = start | {"shutdown": str(int(made.says(Code.SHUT_DOWN)))}
-    if entry.snapshot:
-        return f"/nodes/{node}/{made.type}/{vmid}/snapshot/{entry.snapshot}/rollback", start
-    if entry.copy and made.way == "replica":
+def _request(vmid: int, made: Plan, target: Target, wishes: Wishes) -> tuple[str, dict[str, str]]:
+    """Returns the path and the parameters of the method that goes back to a replica."""
+    copy = target.entry.copy
+    assert copy is not None
+    power = {"start": str(int(bool(made.start))), "shutdown": str(int(made.says(Code.SHUT_DOWN)))}
+    if made.way == "replica":
         keep = {} if made.says(Code.KEPT_AS_REPLICA) else {"keep": "0"}
-        path = f"/kvorum/nodes/{node}/replication/{entry.copy['job']}/rollback"
-        return path, {"point": entry.copy["copy"], **power, **keep}
-    if entry.copy:
-        confirmed = {"source-is-off": str(int(wishes.source_is_off))}
-        return f"/kvorum/nodes/{node}/copies/{vmid}/recover", {
-            "copy": entry.copy["copy"],
-            **power,
-            **confirmed,
-        }
-    given = {"vmid": str(vmid), "force": str(int(facts.config is not None)), **power}
-    given |= {"storage": wishes.storage} if wishes.storage else {}
-    given |= {} if place.node == node else {"archive-node": place.node}
-    if made.type == "lxc":
-        return f"/nodes/{node}/lxc", {"ostemplate": place.volid or "", "restore": "1", **given}
-    return f"/nodes/{node}/qemu", {"archive": place.volid or "", **given}
+        path = f"/kvorum/nodes/{made.node}/replication/{copy['job']}/rollback"
+        return path, {"point": copy["copy"], **power, **keep}
+    path = f"/kvorum/nodes/{made.node}/copies/{vmid}/recover"
+    return path, {"copy": copy["copy"], **power, "source-is-off": str(int(wishes.source_is_off))}

@@ -8,17 +8,13 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
-    NodeOnly,
-    OnBehalf,
     Parameters,
     Privilege,
     StorageName,
     Vmid,
-    Where,
     Work,
     method,
 )
-from kvorum.storage.model import Volume
 from kvorum.timeline import going_back, reader
 from kvorum.timeline.model import Timeline
 from kvorum.timeline.plan import Plan, Wishes
@@ -55,11 +51,6 @@ class GoBackParameters(PlanParameters):
     )
 
 
-class BackupsParameters(OnBehalf):
-    vmid: Vmid
-    storage: StorageName
-
-
 @method(
     "GET",
     "/kvorum/guests/{vmid}/timeline",
@@ -85,11 +76,3 @@ async def go_back(ctx: Context, p: GoBackParameters) -> Work:
     This also needs the privileges of the plan's operation: a rollback, 'pvesr recover' or a restore.
     """
     return await going_back.work(ctx, p.vmid, p.wishes(), p.digest)
-
-
-# Nodes with Kvorum 0.5 ask here.
-@method("GET", "/kvorum/nodes/{node}/timeline/{vmid}/backups", permission=NodeOnly(), where=Where.NODE,
-        protected=True)  # fmt: skip
-async def backups(ctx: Context, p: BackupsParameters) -> list[Volume]:
-    """List the backups of a guest that a user may see on one storage."""
-    return await reader.backups(p.context(ctx), p.vmid, p.storage, ctx.store.node)

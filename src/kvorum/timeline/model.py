@@ -81,7 +81,7 @@ class Unseen(msgspec.Struct, frozen=True, kw_only=True):
 
     node: str | None = None
     storage: str | None = None
-    reason: Literal["offline", "silent", "too-old"]
+    reason: Literal["offline", "silent"]
 
 
 class Timeline(msgspec.Struct, frozen=True, kw_only=True):

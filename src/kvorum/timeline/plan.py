@@ -53,7 +53,6 @@ class Code(StrEnum):
     ONLY_NEWEST = "only-newest"
     TOO_MANY = "too-many"
     DAMAGED = "damaged"
-    OLD_NODE = "old-node"
     SNAPSHOTS = "snapshots"
     SOME_SNAPSHOTS = "some-snapshots"
     OVERWRITTEN = "overwritten"
@@ -87,7 +86,6 @@ _SENTENCES = {
     Code.ONLY_NEWEST: f"{_LOST}, because storage {{names}} can only go back to its newest snapshot.",
     Code.TOO_MANY: f"{_LOST}, because the guest has too many snapshots for one more.",
     Code.DAMAGED: f"{_LOST}, because a disk is damaged or missing.",
-    Code.OLD_NODE: f"{_LOST}, because {{names}} needs Kvorum 0.6 to keep them.",
     Code.SNAPSHOTS: "It loses these snapshots: {names}.",
     Code.SOME_SNAPSHOTS: "It loses the snapshots that the replica lacks.",
     Code.OVERWRITTEN: "The detached disk {names} goes back too, and its later changes are lost.",
@@ -177,8 +175,6 @@ class Facts:
     """For a switch, the node that has the guest's present disks."""
     to_confirm: Sequence[str] = ()
     has_firewall: bool = False
-    is_old: bool = False
-    """Whether the node that carries the plan out has Kvorum 0.5."""
 
 
 def target_of(timeline: Timeline, vmid: int, wishes: Wishes) -> Target:
@@ -224,7 +220,6 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
     start = facts.runs or (way == "switch" and wishes.source_is_off) or bool(facts.to_confirm)
     start = start if wishes.start is None else wishes.start
     has_choice = facts.config is not None and way != "switch" and facts.obstacle is None
-    has_choice = has_choice and not facts.is_old  # 0.5 always saves the disks for a replica
     keep = wishes.keep is not False if has_choice else None
     loses, effects = _present_state(way, keep, facts)
     if way == "snapshot":
@@ -239,7 +234,7 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
     if facts.runs:
         if way == "snapshot":  # HA starts a guest that was just stopped, and none that it has shut down
             is_given_up = not (keep or _keeps_settings(entry, facts))
-            is_stopped = bool(entry.memory) or facts.is_old or (is_given_up and start)
+            is_stopped = bool(entry.memory) or (is_given_up and start)
         else:
             is_stopped = way == "switch" and bool(timeline.failure) and start
         effects.append(effect(Code.STOPPED if is_stopped else Code.SHUT_DOWN))
@@ -276,7 +271,7 @@ def _keeps_settings(entry: Entry, facts: Facts) -> bool:
 
     If other volumes have replaced those disks, as after a restore, only its settings can attach them again.
     """
-    if entry.kind != "restore-point" or facts.is_old:
+    if entry.kind != "restore-point":
         return False
     assert facts.config is not None and entry.snapshot
     present = tree.disks(facts.config)

@@ -8,14 +8,13 @@ import msgspec
 
 from kvorum.backup.places.lister import Lister
 from kvorum.backup.places.model import Place as BackupPlace
-from kvorum.core.errors import KvorumError, NotImplementedHere
+from kvorum.core.errors import KvorumError
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, Peers
 from kvorum.replication.copies.row import CopyRow
 from kvorum.storage import Storages, rights, statistics
 from kvorum.storage.model import Volume
-from kvorum.store.node_versions import node_versions
 from kvorum.timeline import model
 from kvorum.timeline.model import Entry, Place, Timeline, Unseen
 
@@ -42,8 +41,7 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     ]
     entries = model.of_snapshots(config, home) if config else []
     entries += model.of_copies(rows, config)
-    is_old = home in node_versions(ctx.store).too_old("0.6")  # its restore may destroy these disks
-    kept = config.left_out_of_backups if config and not is_old else []
+    kept = config.left_out_of_backups if config else []
     restricted = {each.storage for each in places if not rights.may_delete(ctx, str(each.storage))}
     entries += model.of_backups(found, home, config.type if config else None, kept, restricted)
     unseen = model.unseen_nodes(rows, ctx.store.membership.online)
@@ -114,8 +112,6 @@ async def _ask(ctx: Context, vmid: int, place: Place, deadline_s: float) -> list
     try:
         async with asyncio.timeout(deadline_s):
             return await backups(ctx, vmid, place.storage, place.node)
-    except NotImplementedHere:
-        return Unseen(node=place.node, storage=place.storage, reason="too-old")
     except (KvorumError, TimeoutError, msgspec.ValidationError):
         return _silent(place)
 

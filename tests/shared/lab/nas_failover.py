@@ -104,7 +104,7 @@ class Client(guests_world.Node):
         record = features.own_advertised(kvorum.__version__)
         await self.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record._asdict()))
         await self.store.write(features.version_file_path(self.name), features.render_version_file(record))
-        guests = statistics.encode_records(self.manager.records(), compressed=False)
+        guests = statistics.encode_records(self.manager.records())
         await self.store.publish(statistics.KEY, guests)
 
     async def start(self, vmid: int) -> None:

@@ -6,7 +6,10 @@ import hashlib
 import json
 from collections.abc import Mapping
 
-from fake_world import Refused, refuse
+from fake_world import Refused, answer_with
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import Conflict
 
 EDITED = "detected modified configuration - file changed by other user? Try again."
 
@@ -19,4 +22,4 @@ def digest_of(settings: Mapping[str, object]) -> str:
 def expect_digest(settings: Mapping[str, object], form: Mapping[str, object]) -> None:
     """Refuses a form whose digest does not match the settings. A form without a digest passes."""
     if form.get("digest", digest_of(settings)) != digest_of(settings):
-        raise Refused(refuse(500, EDITED))
+        raise Refused(answer_with(Conflict(EDITED).because(ErrorCode.EDITED)))

@@ -9,9 +9,12 @@ import time
 import fake_guests
 from aiohttp import web
 from fake_cluster import guest_row
+from fake_digest import EDITED
 from fake_guests import TICKET, GuestDetails
-from fake_world import WORLD, Json, Refused, data, refuse
+from fake_world import WORLD, Json, Refused, answer_with, data, refuse
 
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import Conflict
 from kvorum.lifecycle.vm.console.preview import shrink
 
 
@@ -75,7 +78,7 @@ async def set_guest_config(request: web.Request) -> web.Response:
     form, details = dict(await request.post()), details_of(request)
     form.pop("kvorum-revert-failed", None)
     if form.pop("digest", "none was sent") != details.digest():
-        return refuse(500, "detected modified configuration - file changed by other user? Try again.")
+        return answer_with(Conflict(EDITED).because(ErrorCode.EDITED))
 
     def on_done() -> None:
         details.change(form, guest["status"] == "running")

@@ -14,7 +14,6 @@ from three_nodes import ThreeNodes
 
 from kvorum.container.volumes import ContainerVolumes, freezing
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle.manager import GuestManager
@@ -106,21 +105,6 @@ async def test_only_root_mounts_volumes_that_merely_have_a_containers_names(clus
     for action, more in (("clone", {"newid": 201}), ("recover", {})):
         with pytest.raises(PermissionDenied, match="only root"):
             await cluster.run("POST", f"/kvorum/copies/200/{action}", copy | more, user="ann@pve")
-
-
-async def test_nothing_leads_a_container_to_an_old_node(cluster: ThreeNodes) -> None:
-    await create(cluster, storage="shared")
-    await create(cluster, 201)
-    await cluster["n3"].kill()
-    old = Advertised("0.3.0", ())
-    await cluster.store.write(version_file_path("n3"), render_version_file(old))
-    for path, parameters in (
-        (f"{CT}/clone", {"newid": 202, "target": "n3"}),
-        ("/cluster/replication", {**JOB, "id": "201-0", "target": "n3"}),
-        ("/cluster/ha/resources", {"sid": "ct:200"}),
-    ):
-        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
-            await cluster.call("POST", path, parameters)
 
 
 async def test_a_point_in_time_freezes_only_its_own_volumes(cluster: ThreeNodes) -> None:

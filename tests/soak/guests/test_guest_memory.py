@@ -49,11 +49,11 @@ def test_implausible_figures_are_no_report(total: int, free: int) -> None:
     assert Report.parse(answer(total, free)) is None
 
 
-def test_nodes_of_0_3_still_exchange_the_nodes_figure() -> None:
+def test_the_nodes_figure_is_shown_unless_the_guest_reports_its_own() -> None:
     record = GuestRecord(vmid=100, name="a", status="running", mem=9, guestmem=5)
     assert msgspec.to_builtins(record)["mem"] == 9
-    old = msgspec.convert({"vmid": 100, "name": "a", "status": "running", "mem": 9}, GuestRecord)
-    assert (old.shown_mem, record.shown_mem) == (9, 5)
+    silent = msgspec.convert({"vmid": 100, "name": "a", "status": "running", "mem": 9}, GuestRecord)
+    assert (silent.shown_mem, record.shown_mem) == (9, 5)
 
 
 @pytest.mark.parametrize(("guests", "readings", "poll_s"), [(1, 10, 10), (100, 10, 10), (500, 2, 50)])

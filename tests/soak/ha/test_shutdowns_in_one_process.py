@@ -11,11 +11,9 @@ from plain_containers import create, needs_mounts, plain_runner, root_of  # noqa
 from three_nodes import NAMES, Node, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import lrm, node_shutdown, waivers
-from kvorum.ha.fencing import departure
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.status import reports
 from kvorum.lifecycle.manager import GuestManager
@@ -92,22 +90,6 @@ async def test_services_that_stop_node_by_node_leave_the_guest_unprotected_until
     for node in (n2, n3):
         await node.stop_ha()
     assert three_nodes.runs_on(100) and "neither starts nor stops vm:100" in await status(three_nodes)
-
-
-async def test_no_node_writes_a_waiver_that_an_old_manager_would_ignore(
-    three_nodes: ThreeNodes, exits: AsyncMock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    exits.return_value = Leaving.RESTART
-    monkeypatch.setattr(departure, "LINGER_S", 1.5)
-    await three_nodes.create(100, scsi0="shared:0.01")
-    await three_nodes.manage(100)
-    await three_nodes["n3"].kill()
-    old = Advertised("0.2.0", ("high-availability",))
-    await three_nodes.store.write(version_file_path("n3"), render_version_file(old))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5 or later on all nodes"):
-        await three_nodes.call("POST", SHUTDOWN)
-    await three_nodes["n2"].stop_ha()
-    assert is_armed(three_nodes["n1"]) and not waivers.read(three_nodes.store, NAMES)
 
 
 async def test_a_guest_fails_over_only_to_a_replica_that_has_everything(three_nodes: ThreeNodes) -> None:

@@ -12,7 +12,6 @@ from updating_nodes import NEEDS_REBOOT, PATH, Machines, ended, machines_of
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import cluster_update as output
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.rolling import notices, worker
 
 
@@ -80,8 +79,3 @@ async def test_a_failure_stops_the_update_and_after_the_repair_all_guests_are_ba
     await asyncio.gather(*machines.reboots)
     assert machines.boots == {"n1": 1, "n2": 0, "n3": 0} and system.versions()["tool"] == "2"
     assert [cluster.runs_on(vmid) for vmid in (100, 101, 102)] == ["n1", "n1", ""] and cluster.read(101) == 7
-
-    await cluster.store.write(version_file_path("n3"), render_version_file(Advertised("0.2.0", ())))
-    await cluster["n3"].kill()
-    with pytest.raises(KvorumError, match=r"0\.3 or later on all nodes; n3 is off and last had 0\.2\.0"):
-        await cluster.call("GET", f"{PATH}/plan")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from system.together.test_selftest import PATH, make_n3_old, nodes, traces  # noqa: F401
+from system.together.test_selftest import PATH, nodes, traces  # noqa: F401
 from three_nodes import ThreeNodes
 
 from kvorum.selftest.agent import Agent
@@ -22,7 +22,7 @@ async def test_nothing_stays(
     action: str,
     end: str,
 ) -> None:
-    make_n3_old(monkeypatch)
+    await nodes.call("PUT", "/storage/local", {"nodes": "n1,n2"})  # a third node would only add time
     begun, take = asyncio.Event(), Agent.take
 
     async def watched(self: Agent, step: Step) -> object:

@@ -15,7 +15,6 @@ from go_types import type_faults
 from known_api import known_methods, shape_faults
 from three_nodes import ThreeNodes, until
 
-from kvorum.core import features
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.firewall import lockout, stored, trial
 from kvorum.firewall.loader import Loader, State
@@ -185,17 +184,6 @@ async def test_a_file_enabled_by_hand_works_but_an_older_one_waits(three_nodes: 
     assert (await three_nodes.call("GET", f"{DC}/options"))["kvorum-unconfirmed"]
     await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
     assert stored.is_armed(store) and "firewall-unconfirmed" not in await problem_codes(three_nodes)
-
-
-async def test_the_firewall_stays_off_beside_an_older_node(three_nodes: ThreeNodes) -> None:
-    await three_nodes["n3"].kill()
-    old = features.Advertised("0.3.0", ())
-    await three_nodes.store.write(features.version_file_path("n3"), features.render_version_file(old))
-    with pytest.raises(KvorumError, match=r"The firewall needs Kvorum 0\.5"):
-        await three_nodes.call("PUT", f"{DC}/options", {"enable": 1})
-    await three_nodes.store.write(CLUSTER_FILE, ON)
-    await until(lambda: text(three_nodes, stored.CONSENT_FILE))
-    assert not stored.is_armed(three_nodes.store) and "firewall-old-nodes" in await problem_codes(three_nodes)
 
 
 async def test_a_checked_change_is_refused_only_if_it_cuts_the_callers_access(

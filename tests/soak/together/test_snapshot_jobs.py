@@ -17,7 +17,6 @@ from typical_guest import TypicalGuest
 from kvorum.backup.snapshot_jobs import runner
 from kvorum.backup.snapshot_jobs.runner import SnapshotJobs
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin, gate
@@ -393,11 +392,3 @@ async def test_a_job_needs_the_rights_for_jobs_and_for_snapshots(three_nodes):
                 await nodes.call(*call, user=user)
     for call in calls:
         await nodes.call(*call, user="both@pve")
-
-
-async def test_a_job_is_refused_until_all_nodes_are_upgraded(three_nodes):
-    await three_nodes["n3"].kill()
-    await three_nodes.store.write(version_file_path("n3"), render_version_file(Advertised("0.5.0", ())))
-    with pytest.raises(KvorumError, match=r"A snapshot job needs Kvorum 0\.6 on all nodes; n3"):
-        await add_job(three_nodes)
-    assert three_nodes.store.read("jobs.cfg") is None

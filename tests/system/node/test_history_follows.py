@@ -13,7 +13,6 @@ from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core import clock, reconciler
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.interface import Peers
 from kvorum.node.facts import Sampler
 from kvorum.node.history import GUEST, Databases, Recorder
@@ -121,12 +120,13 @@ async def test_a_node_that_lacks_the_method_gets_the_history_later(
     await recorder.close()
 
 
-async def test_an_old_node_is_not_called_until_its_upgrade(tmp_path: Path) -> None:
-    members = tuple(Member(f"n{number}", number, "", True) for number in (1, 2))
-    store, peers = MemoryStore("n1", Membership("home", members, True, 2)), AsyncMock(Peers)
+async def test_an_offline_node_is_not_called_until_it_is_back(tmp_path: Path) -> None:
+    def membership(*online: int) -> Membership:
+        return Membership("home", tuple(Member(f"n{id}", id, "", id in online) for id in (1, 2)), True, 2)
+
+    store, peers = MemoryStore("n1", membership(1)), AsyncMock(Peers)
     await store.write("nodes/n2/qemu-server/100.conf", "memory: 16\n")
     await store.write("identities/100", "1\n")
-    await store.write(version_file_path("n2"), render_version_file(Advertised("0.4.0", ())))
     recorder = Recorder(store, Sampler(lambda: ""), databases(tmp_path / "b"))
     await recorder.merge("100", "1", databases(tmp_path / "a", range(5)).export(GUEST, "100"))
     handover = Handover(store, recorder, peers)
@@ -134,7 +134,7 @@ async def test_an_old_node_is_not_called_until_its_upgrade(tmp_path: Path) -> No
     async with reconciler.running(handover.reconciler):
         for _ in range(20):
             await clock.pass_turn()
-        await store.write(version_file_path("n2"), render_version_file(Advertised("0.5.0", ())))
+        store.set_membership(membership(1, 2))
         await until(lambda: not recorder.departed())
     assert peers.call.await_count == 1
     await recorder.close()

@@ -41,9 +41,9 @@ def test_where_ha_does_not_run_the_page_switches_it_on(page: Page, server: Any) 
     server.world.ha.agents = set()
     page.reload()
     expect(panel).to_contain_text("HA does not run: no VM is restarted")
-    page.route("**/pve3/ha/enable", lambda route: route.fulfill(status=501, json={"message": "too old"}))
+    page.route("**/pve3/ha/enable", lambda route: route.fulfill(status=500, json={"message": "it failed"}))
     press(panel, "Enable HA on pve, pve2, pve3")
-    expect(panel.get_by_role("alert")).to_contain_text("pve3: too old")
+    expect(panel.get_by_role("alert")).to_contain_text("pve3: it failed")
     expect(panel.get_by_role("alert")).to_contain_text(COMMAND)
     assert server.world.ha.agents == {"pve", "pve2"}
 

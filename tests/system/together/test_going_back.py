@@ -15,7 +15,6 @@ from three_nodes import DEADLINE_S, TaskFailed, until
 from way_back import entries, go_back, plan, undo
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle import power as lifecycle
 from kvorum.lifecycle.manager import GuestManager
@@ -373,24 +372,6 @@ async def test_a_failed_restore_leaves_no_snapshot_and_the_plain_commands_take_n
         "POST", "/nodes/n1/qemu", {"vmid": 100, "archive": backup["places"][0]["volid"], "force": 1}
     )
     assert not tree.names_of(nodes.config(100)) and len(await volumes(nodes)) == 1
-
-
-async def test_a_node_with_the_previous_release_gets_its_own_methods(three_nodes):
-    nodes = three_nodes
-    await nodes.create(100, scsi0=LOCAL, start=1)
-    await nodes.write(100, 1)
-    await back_up(nodes)
-    await nodes.write(100, 2)
-    await snapshot(nodes, "two")
-    await nodes.write(100, 3)
-    await nodes.replicate(100, "n2")
-    await nodes.write(100, 4)
-    old = NodeVersions([NodeVersion("n1", True, Advertised("0.5.0"))])
-    nodes.patch.setattr("kvorum.timeline.going_back.node_versions", lambda _: old)
-    for kind, byte in (("restore-point", 3), ("snapshot", 2), ("backup", 1)):
-        text, _ = await go_back(nodes, (await entries(nodes, kind=kind))[-1]["id"], on="n3")
-        assert ("n1 needs Kvorum 0.6" in text) is (kind != "restore-point")
-        assert (nodes.read(100), nodes.runs_on(100)) == (byte, "n1")
 
 
 @needs_mounts

@@ -13,12 +13,10 @@ from old_server import SYSTEM, make_tree, run_script, vm
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.lifecycle import start_problems
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.moving.hold import RECORD, Hold, Waiting, encode
 from kvorum.operations.volumes.unfinished import Note, Unfinished
-from kvorum.store import node_versions
 
 MOVE, VMIDS = "/kvorum/move-in", range(100, 120)
 KVORUM_VM = "/kvorum/nodes/n1/qemu"
@@ -186,17 +184,12 @@ async def test_a_linked_clone_starts_while_its_template_is_on_hold(three_nodes: 
     assert cluster.runs_on(101)
 
 
-async def test_a_move_needs_root_quorum_and_new_nodes_and_can_be_cancelled(three_nodes: ThreeNodes) -> None:
+async def test_a_move_needs_root_and_quorum_and_can_be_cancelled(three_nodes: ThreeNodes) -> None:
     cluster, source = three_nodes, {"archive": str(old_server(three_nodes.root)), "yes": 1}
     before = contents(cluster.root / "nas")
     await cluster.store.write("user.cfg", "user:anna@pve:1:0::::::\nacl:1:/:anna@pve:Administrator:\n")
     with pytest.raises(PermissionDenied):
         await cluster.call("POST", MOVE, source, user="anna@pve")
-    with pytest.MonkeyPatch.context() as patch:
-        old = NodeVersions([NodeVersion("n3", True, Advertised("0.3.0", ()))])
-        patch.setattr(node_versions, "node_versions", lambda store: old)
-        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
-            await cluster.call("POST", MOVE, source)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cluster["n1"].store, "transact", lambda *given, **named: _lose_quorum())
         with pytest.raises(KvorumError, match="lost"):

@@ -10,7 +10,6 @@ import pytest
 from api_schema import answer_faults
 from three_nodes import ThreeNodes, until
 
-from kvorum.core import features
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.addresses import leases_of
 from kvorum.guests.container_config import ContainerConfig
@@ -133,7 +132,7 @@ async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: Three
     assert "guest 200 has no address in a private network" in (await problems(cluster))["forward-unusable"]
 
 
-async def test_ranges_and_high_ports_are_forwarded_once_all_nodes_know_them(three_nodes: ThreeNodes) -> None:
+async def test_ranges_and_high_ports_are_forwarded(three_nodes: ThreeNodes) -> None:
     cluster, calls = three_nodes, {"port": "10000-10100", "protocol": "udp", "vmid": 100}
     said: list[str] = []
     await cluster.answer(Identity("root@pam"), "POST", NETWORKS, {"name": "lab", "mtu": 1230}, warnings=said)
@@ -158,18 +157,6 @@ async def test_ranges_and_high_ports_are_forwarded_once_all_nodes_know_them(thre
         await cluster.call("DELETE", f"{FORWARDS}/10000-10100")
     await cluster.call("DELETE", f"{FORWARDS}/10000-10100", {"protocol": "udp"})
     await cluster.call("PUT", f"{NETWORKS}/lab", {"mtu": 1280})
-
-    old = [features.NodeVersion("n2", True, features.Advertised("0.5.0"))]
-    cluster.patch.setattr(
-        features.NodeVersions, "_nodes_lacking", lambda _, each: old * (each.since == "0.6")
-    )
-    for call in (
-        ("POST", FORWARDS, calls),
-        ("POST", FORWARDS, {"port": 40000, "vmid": 100}),
-        ("PUT", f"{NETWORKS}/lab", {"mtu": 1279}),
-    ):
-        with pytest.raises(KvorumError, match=r"needs Kvorum 0\.6 on all nodes; n2 has 0\.5\.0"):
-            await cluster.call(*call)
     await cluster.call("POST", FORWARDS, {"port": 61000, "vmid": 100})
 
 
@@ -464,19 +451,3 @@ async def test_a_tenant_sees_and_uses_only_its_network_and_its_rights_go_with_th
         await cluster.run("DELETE", f"/nodes/n1/qemu/{vmid}")
     await cluster.call("DELETE", f"{NETWORKS}/lab")
     assert [row["path"] for row in await cluster.call("GET", "/access/acl")] == ["/sdn/zones/localnetwork"]
-
-
-async def test_a_node_of_the_last_release_stops_a_network_before_anything_is_written(
-    three_nodes: ThreeNodes,
-) -> None:
-    def lacking(self: features.NodeVersions, feature: features.Feature) -> list[features.NodeVersion]:
-        return [features.NodeVersion("n2", True, features.Advertised("0.4.0"))] * (
-            feature is features.NETWORKS
-        )
-
-    three_nodes.patch.setattr(features.NodeVersions, "_nodes_lacking", lacking)
-    with pytest.raises(
-        KvorumError, match=r"A network for guests needs Kvorum 0\.5 on all nodes; n2 has 0\.4\.0"
-    ):
-        await three_nodes.call("POST", NETWORKS, {"name": "lab"})
-    assert not three_nodes.store.names("sdn")

@@ -13,8 +13,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import protect as printer
-from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
-from kvorum.core.features import THINNED_POINTS, NodeVersions
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.services import ServiceControl
@@ -104,21 +103,6 @@ async def test_new_jobs_keep_the_history_of_their_plan(three_nodes: ThreeNodes) 
     await nodes.run("POST", PATH, {"vms": "100,102", "prune-points": "keep-last=1", **only_replicas})
     jobs = await nodes.call("GET", "/cluster/replication")
     assert [job.get("prune-points") for job in jobs] == ["keep-hourly=24", "keep-hourly=3", None]
-
-
-async def test_beside_an_older_node_a_new_job_keeps_only_its_newest_replica(three_nodes: ThreeNodes) -> None:
-    nodes, has = three_nodes, NodeVersions._nodes_lacking
-    nodes.patch.setattr(
-        NodeVersions,
-        "_nodes_lacking",
-        lambda self, feature: self.nodes[-1:] if feature is THINNED_POINTS else has(self, feature),
-    )
-    await nodes.create(100, scsi0="local:0.01")
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.6"):
-        await nodes.call("POST", PATH, {"vms": 100, "prune-points": "keep-hourly=24"})
-    task = await nodes.run("POST", PATH, {"vms": 100, "ha": 0, "backup": 0})
-    (job,) = await nodes.call("GET", "/cluster/replication")
-    assert "keeps no earlier replicas" in task.log and "prune-points" not in job and has_replica(nodes, 100)
 
 
 @pytest.mark.parametrize("data_mib", [1, 7])
@@ -348,23 +332,10 @@ async def test_each_step_needs_the_callers_own_rights(three_nodes: ThreeNodes) -
         await nodes["n1"].call("n2", "POST", "/kvorum/nodes/n2/protect", step)
 
 
-async def test_a_node_that_is_too_old_or_off_is_named(three_nodes: ThreeNodes) -> None:
-    nodes, answer = three_nodes, three_nodes["n2"].answer
-
-    async def as_old(identity: Any, verb: str, path: str, *others: Any) -> Any:
-        if path.endswith(("/protect", "/backup-exports")):
-            raise NotImplementedHere(f"Method '{verb} {path}' not implemented")
-        return await answer(identity, verb, path, *others)
-
-    await nodes.create(100, "n2", scsi0="local:0.01")
+async def test_a_node_that_is_off_is_named(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
     await nodes.create(101, "n3", scsi0="local:0.01")
-    nodes.patch.setattr(nodes["n2"], "answer", as_old)
     await nodes["n3"].kill()
-    task = await nodes.run("POST", PATH, {"vms": "100,101"})
+    task = await nodes.run("POST", PATH, {"vms": "101"})
     assert task.status.startswith("WARNINGS") and await nodes.call("GET", "/cluster/replication") == []
-    assert "VM 100: no backup: node 'n2' needs Kvorum 0.4" in task.log
     assert "VM 101: no backup: node 'n3' does not answer" in task.log
-    with pytest.raises(KvorumError, match=r"node 'n2' needs Kvorum 0\.4 to send a backup"):
-        await nodes.call(
-            "POST", "/nodes/n1/qemu", {"vmid": 102, "archive": "local:backup/a", "archive-node": "n2"}
-        )

@@ -11,8 +11,7 @@ from three_nodes import Task, ThreeNodes, until
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.places.copier import TASK
-from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.core.features import NodeVersions
+from kvorum.core.errors import PermissionDenied
 from kvorum.storage.kinds.registry import KINDS
 
 USER, STORAGE = "ann@pve", "/nodes/n1/storage/local"
@@ -46,13 +45,6 @@ def test_each_kind_for_backups_has_the_setting() -> None:
     for kind in KINDS.values():
         has_setting = any(each.key == "restrict-deletion" for each in kind.settings)
         assert has_setting == ("backup" in kind.supported_content), kind.type
-
-
-async def test_the_setting_waits_for_older_nodes(nodes: ThreeNodes) -> None:
-    nodes.patch.setattr(NodeVersions, "too_old", lambda *_, **__: ["n3"])
-    with pytest.raises(ParameterError) as raised:
-        await restrict(nodes)
-    assert "n3" in raised.value.errors["restrict-deletion"]
 
 
 @pytest.mark.parametrize("release", ["setting", "right"])

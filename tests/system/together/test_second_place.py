@@ -16,7 +16,6 @@ from kvorum.backup.places.copier import Copier
 from kvorum.backup.places.debts import Twins
 from kvorum.backup.places.writer import Writer
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import SECOND_COPIES, NodeVersions
 from kvorum.notifications import outages
 from kvorum.notifications.notifier import Notifier
 from kvorum.storage import Storages
@@ -116,18 +115,6 @@ async def test_a_full_second_place_gets_one_sentence_and_loses_nothing(three_nod
     await nodes.call("PUT", "/cluster/backup/night", {"second-node": "n3"})
     await until(lambda: not owed(nodes) and not files(nodes, "n2"))
     assert files(nodes, "n3") == files(nodes, "n1") and not await nodes["n1"].service(Twins).problems()
-
-
-async def test_an_older_node_gets_its_copies_after_its_upgrade(three_nodes: ThreeNodes) -> None:
-    nodes, has, lacking = three_nodes, NodeVersions.has, {("n2", SECOND_COPIES)}
-    nodes.patch.setattr(NodeVersions, "has", lambda self, *asked: asked not in lacking and has(self, *asked))
-    await create(nodes)
-    task = await back_up(nodes)
-    assert task.status == "OK" and "follows when n2 has been updated" in task.log and not files(nodes, "n2")
-    await nodes["n2"].kill()
-    lacking.clear()
-    await nodes["n2"].boot()
-    await until(lambda: files(nodes, "n2") == files(nodes, "n1"))
 
 
 async def test_a_copy_outlasts_a_lost_answer(three_nodes: ThreeNodes) -> None:

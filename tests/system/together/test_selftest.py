@@ -13,7 +13,6 @@ from three_nodes import DEADLINE_S, ThreeNodes, until
 from unit.ha.test_ha_checks import cluster
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.core.features import SELFTEST, NodeVersions
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.lifecycle.manager import GuestManager
@@ -40,13 +39,6 @@ async def nodes(three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch) -> Thr
     return three_nodes
 
 
-def make_n3_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    has = NodeVersions.has
-    monkeypatch.setattr(
-        NodeVersions, "has", lambda self, *asked: asked != ("n3", SELFTEST) and has(self, *asked)
-    )
-
-
 async def traces(nodes: ThreeNodes) -> list[str]:
     """Returns the guests, replication jobs, disks and backups."""
     store = nodes["n1"].store
@@ -57,10 +49,10 @@ async def traces(nodes: ThreeNodes) -> list[str]:
     return found
 
 
-async def test_two_nodes_are_tested_beside_an_old_one_and_users_notice_nothing(
+async def test_two_nodes_are_tested_beside_one_that_is_off_and_users_notice_nothing(
     nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    make_n3_old(monkeypatch)
+    await nodes["n3"].kill()
     monkeypatch.setattr(tpm_setup, "PROGRAM", "absent")  # it is optional, and slow
     monkeypatch.setattr(wording, "notification", rendered := Mock(wraps=wording.notification))
     monkeypatch.setattr(task, "secrets", Mock(choice=lambda free: free[0]))
@@ -75,7 +67,7 @@ async def test_two_nodes_are_tested_beside_an_old_one_and_users_notice_nothing(
     assert [row["node"] for row in rows if row["code"] == "windows"] == ["n1", "n2"], log
     await until(lambda: not [*nodes.root.rglob("*99999000[1-9].*")])  # nodes drop their notes by themselves
     assert [(row["result"], row["code"]) for row in rows if row["node"] == "n3"] == [
-        ("not-tested", "too-old")
+        ("not-tested", "offline")
     ]
     assert await traces(nodes) == [orphan]
     assert not [call for call in rendered.call_args_list if re.search(r"\b99999\d{3}[1-9]\b", str(call))]

@@ -7,7 +7,7 @@ from urllib.parse import unquote
 
 import pyotp
 import pytest
-from access_world import PASSWORD, ROOT, THREE_NODES, World
+from access_world import PASSWORD, World
 from memory_store import MemoryStore
 from msgspec.structs import replace
 
@@ -15,7 +15,6 @@ from kvorum.access.changes import read_factors, read_users
 from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.second_factor import FAILURES_UNTIL_LOCKED
 from kvorum.core.errors import AuthenticationError, ParameterError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 
 JOE, SECRET = "joe@pve", "correct horse"
 
@@ -78,14 +77,6 @@ async def test_the_first_code_ends_the_sessions_that_the_password_alone_has_open
     world.clock.now += 60
     await answer(world, (await challenged(world))[0], generator)
     assert world.authentication.ticket_user(new) == JOE, "a later login ends no session"
-
-
-async def test_a_node_that_accepts_the_password_alone_is_named_once(world: World, store: MemoryStore) -> None:
-    store.set_membership(THREE_NODES)
-    await store.write(version_file_path(THREE_NODES.nodes[-1]), render_version_file(Advertised("0.2.0", ())))
-    match = world.router.match("PUT", "/access/domains/pve")
-    _, warnings = await world.caller.answer(match, ROOT, [("tfa", "type=oath")])
-    assert ["the password alone is enough" in warning for warning in warnings] == [True]
 
 
 async def test_a_secret_in_a_copied_user_file_counts_stays_hidden_and_moves_to_priv(world: World) -> None:

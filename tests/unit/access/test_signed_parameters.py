@@ -51,7 +51,7 @@ def signed_credentials(authentication: Authentication) -> Credentials:
 def test_the_parameters_of_a_call_are_those_that_were_signed(authentication: Authentication) -> None:
     sent = signed_credentials(authentication)
     arrived = read_form(urlencode(PAIRS))
-    authentication.check_parameters(sent, arrived, required=True, once=False)
+    authentication.check_parameters(sent, arrived, once=False)
     others = (
         PAIRS[:-1],
         [*PAIRS, ("more", "")],
@@ -60,24 +60,23 @@ def test_the_parameters_of_a_call_are_those_that_were_signed(authentication: Aut
     )
     for other in others:
         with pytest.raises(AuthenticationError, match="modified in transit"):
-            authentication.check_parameters(sent, other, required=False, once=True)
+            authentication.check_parameters(sent, other, once=True)
     another = replace(sent, node_ticket=authentication.node_ticket("n3", CALL))
     with pytest.raises(AuthenticationError, match="modified in transit"):
-        authentication.check_parameters(another, PAIRS, required=True, once=True)
+        authentication.check_parameters(another, PAIRS, once=True)
 
 
 def test_a_signed_change_cannot_be_replayed(authentication: Authentication, clock: Clock) -> None:
     sent = signed_credentials(authentication)
-    authentication.check_parameters(sent, PAIRS, required=True, once=True)
+    authentication.check_parameters(sent, PAIRS, once=True)
     with pytest.raises(AuthenticationError, match="sent twice"):
-        authentication.check_parameters(sent, PAIRS, required=True, once=True)
+        authentication.check_parameters(sent, PAIRS, once=True)
     clock.now += NODE_TICKET_MAX_VALIDITY_S + 1  # its ticket has expired by then
-    authentication.check_parameters(signed_credentials(authentication), PAIRS, required=True, once=True)
+    authentication.check_parameters(signed_credentials(authentication), PAIRS, once=True)
     assert len(authentication._seen_nonces) == 1
 
 
-def test_a_node_of_an_older_version_signs_none_until_all_can(authentication: Authentication) -> None:
+def test_a_call_without_a_signature_is_refused(authentication: Authentication) -> None:
     sent = Credentials(node_ticket=authentication.node_ticket("n2", CALL))
-    authentication.check_parameters(sent, PAIRS, required=False, once=True)
     with pytest.raises(AuthenticationError, match="not signed"):
-        authentication.check_parameters(sent, PAIRS, required=True, once=True)
+        authentication.check_parameters(sent, PAIRS, once=True)

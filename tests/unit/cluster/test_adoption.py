@@ -16,7 +16,6 @@ from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
 from kvorum.cluster.votes import set_aside_files
 from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, ParameterError
-from kvorum.core.features import Advertised, own_advertised, render_version_file
 from kvorum.guests.registry import missing_folders
 from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared
 from kvorum.store import Change, File, Member, Membership, set_aside
@@ -88,22 +87,11 @@ async def adopted(ctx: Context) -> list[str]:
     return log.lines
 
 
-@pytest.mark.parametrize(
-    ("missing", "note"),
-    [
-        (own_advertised("0.4.0"), ""),
-        (
-            Advertised("0.3.0", ()),
-            "note: n1 last had Kvorum 0.3.0. If it comes back with a version before 0.4",
-        ),
-        (None, "note: this node never got the cluster's configuration"),
-    ],
-)
-async def test_adopt_says_what_a_returning_node_will_not_do(missing: Advertised | None, note: str) -> None:
+@pytest.mark.parametrize("note", ["", "note: this node never got the cluster's configuration"])
+async def test_adopt_says_what_a_returning_node_will_not_do(note: str) -> None:
     ctx = context(replace(WAITING, quorate=True))
-    if missing is not None:
+    if not note:
         await ctx.store.write("corosync.conf", "")
-        await ctx.store.write("nodes/n1/version.json", render_version_file(missing))
     ctx.store.set_membership(WAITING)
     assert [line[: len(note)] for line in (await adopted(ctx))[5:]] == ([note] if note else [])
 

@@ -136,12 +136,12 @@ def test_different_versions_of_the_nodes_are_reported(tmp_path: Path) -> None:
     (tmp_path / ".members").write_text(
         json.dumps({"cluster": {"quorate": 1, "warnings": ["A link is down."]}})
     )
-    for node, version in (("n1", "0.2.0"), ("n2", "0.1.0")):
+    for node, version in (("n1", "0.7.0"), ("n2", "0.6.0")):
         (tmp_path / "nodes" / node).mkdir(parents=True)
         (tmp_path / "nodes" / node / "version.json").write_text(render_version_file(Advertised(version, ())))
     (tmp_path / "nodes" / "n3").mkdir()
     _, _, _, warned = read_store_status(tmp_path)
     assert warned == [
         "A link is down.",
-        "The nodes have different versions of Kvorum: n1 has 0.2.0, n2 has 0.1.0. Upgrade n2 to 0.2.0.",
+        "The nodes have different versions of Kvorum: n1 has 0.7.0, n2 has 0.6.0. Upgrade n2 to 0.7.0.",
     ]

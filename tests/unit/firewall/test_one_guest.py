@@ -8,8 +8,7 @@ from memory_store import MemoryStore
 from kvorum.firewall import one_guest, stored
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Texts
-from kvorum.store import Edit, Member, Membership
-from kvorum.store.node_versions import node_versions
+from kvorum.store import Edit
 
 ON, OWN_FILE = "[OPTIONS]\nenable: 1\n", "nodes/n1/host.fw"
 
@@ -18,8 +17,8 @@ async def switched_on(store: MemoryStore, host: str = "") -> Edit:
     await store.write(OWN_FILE, host)
     edit = Edit(store)
     edit.write(stored.CLUSTER.path, ON)
-    cluster, versions = stored.CLUSTER.with_dependents(store), node_versions(store)
-    await in_worker(lambda: one_guest.spare_others(edit, cluster, 100, versions))
+    cluster = stored.CLUSTER.with_dependents(store)
+    await in_worker(lambda: one_guest.spare_others(edit, cluster, 100))
     return edit
 
 
@@ -35,12 +34,6 @@ async def test_no_node_is_filtered_until_its_own_switch_is_turned_on(host: str) 
     assert not filters(cluster, ""), "a node that joins has no file"
     assert filters(cluster, ON) and filters(ON, "")
     assert (edit.text(OWN_FILE) == host) == (host != ON)
-
-
-async def test_beside_an_older_node_each_node_gets_its_own_switch_too() -> None:
-    members = tuple(Member(f"n{id}", id, f"192.0.2.{id}", True, 1) for id in (1, 2))
-    edit = await switched_on(MemoryStore("n1", Membership("home", members, True, 1)))
-    assert not filters(ON, edit.text(OWN_FILE))
 
 
 def test_an_unreadable_default_filters() -> None:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import zlib
 from dataclasses import replace
 
-import msgspec
 import pytest
 
 from kvorum.core.findings import Finding
@@ -118,15 +116,3 @@ def test_a_long_list_of_files_becomes_unknown_and_the_other_facts_stay() -> None
     large = Offer("kvm", bridges=frozenset({"vmbr0"}), files={"local": many})
     published = {"n1": offers.encode(OFFER), "n2": offers.encode(large), "n3": b"later"}
     assert offers.decode(published) == {"n1": OFFER, "n2": Offer("kvm", bridges=frozenset({"vmbr0"}))}
-
-
-def test_an_offer_of_0_4_has_obstacles_without_a_code() -> None:
-    old = {
-        "mappings": {
-            "pci/gpu": {"obstacles": [{"message": "it is gone", "remedy": "plug it in"}], "works": False}
-        }
-    }
-    (offer,) = offers.decode({"n2": zlib.compress(msgspec.msgpack.encode(old))}).values()
-    result = verdict("hostpci0: mapping=gpu\n", Way.FAILOVER, Node("n2", offer))
-    assert result.obstacle == "hostpci0: it is gone; plug it in."
-    assert offers.decode({"n2": offers.encode(offer)}) == {"n2": offer}

@@ -30,23 +30,20 @@ def guests(count: int, tags: str = "") -> list[GuestRecord]:
     ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("count", "compressed"), [(1, False), (100, False), (400, True)])
-def test_all_guests_of_a_node_are_published_completely(count: int, compressed: bool) -> None:
-    encoded = encode_records(guests(count), compressed=compressed)
+@pytest.mark.parametrize("count", [1, 100, 400])
+def test_all_guests_of_a_node_are_published_completely(count: int) -> None:
+    encoded = encode_records(guests(count))
     assert len(encoded) <= VALUE_BYTES
     assert decode_records(encoded) == guests(count)
-    if count < 400:  # a node of an older version can read it
-        assert msgspec.msgpack.decode(encoded, type=list[GuestRecord]) == guests(count)
 
 
-@pytest.mark.parametrize("compressed", [False, True])
-def test_one_guest_never_blocks_the_others_records(compressed: bool) -> None:
+def test_one_guest_never_blocks_the_others_records() -> None:
     long = "".join(random.Random(2).choices("abcdefghijklmnopqrstuvwxyz;0123456789", k=400_000))
     records = guests(50)
     records[7] = msgspec.structs.replace(records[7], tags=long, problem=long)
-    decoded = decode_records(encode_records(records, compressed=compressed))
+    decoded = decode_records(encode_records(records))
     assert [record.vmid for record in decoded] == [record.vmid for record in records]
-    many = decode_records(encode_records(guests(5_000), compressed=compressed))
+    many = decode_records(encode_records(guests(5_000)))
     assert len(many) > 100 and many == guests(5_000)[: len(many)]
 
 

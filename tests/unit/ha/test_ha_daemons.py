@@ -22,12 +22,10 @@ from msgspec import structs
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.reconciler import TICK_S, running
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import agent as agent_module
-from kvorum.ha.daemons import cluster as cluster_module
 from kvorum.ha.daemons import (
     disk_check,
     late_resets,
@@ -55,7 +53,7 @@ from kvorum.ha.status.problems import reset_problems, watchdog_problems
 from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import TaskLog
 from kvorum.replication.records import announcement
-from kvorum.store import Delete, Expect, Operation, Store, node_versions
+from kvorum.store import Delete, Expect, Operation, Store
 
 Patch = pytest.MonkeyPatch
 
@@ -143,10 +141,8 @@ async def test_the_lease_is_longer_while_heartbeats_come_only_through_the_store(
         assert [each.code for each in await watchdog_problems(world.store)] == ["heartbeat-port-closed"]
 
 
-async def test_a_patient_lease_needs_the_stores_record_and_the_feature_on_all_nodes(
-    world: World, monkeypatch: Patch
-) -> None:
-    members, transact, refused = [NodeVersion("n2", True, Advertised("0.5.0", ()))], world.store.transact, []
+async def test_a_patient_lease_needs_the_stores_record(world: World, monkeypatch: Patch) -> None:
+    transact, refused = world.store.transact, []
 
     def announced_s() -> float:
         beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
@@ -159,14 +155,11 @@ async def test_a_patient_lease_needs_the_stores_record_and_the_feature_on_all_no
             raise NoQuorum("no quorum")
         return await transact(operations, *args, **more)
 
-    monkeypatch.setattr(cluster_module, "node_versions", lambda store: NodeVersions(members))
     monkeypatch.setattr(world.store, "transact", refusing)
     await world.store.write("datacenter.cfg", "ha: timing=patient\n")
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.started == {100} and "n1" in lrm_reports(world.store))
-        assert not refused and "n2 has 0.5.0" in cluster_module.patience_obstacle(world.store)
-        members.clear()
         await until(lambda: announced_s() > FAST.fenced)
         assert refused == [FAST.fenced] * 5
         record = late_resets.read(world.store, ["n1"])["n1"]
@@ -210,20 +203,6 @@ async def test_the_next_boot_knows_whether_a_lost_network_has_reset_the_node(
     async with world.lrm_running():
         problems = await reset_problems(world.store, world.paths.state)
     assert [each.code for each in problems] == ([] if returns else ["reset-by-watchdog"])
-
-
-async def test_a_slow_watchdog_is_not_armed_while_a_member_is_known_to_be_too_old(
-    world: World, monkeypatch: Patch
-) -> None:
-    members = [NodeVersion("n2", True, Advertised("0.2.0"))]
-    monkeypatch.setattr(node_versions, "node_versions", lambda store: NodeVersions(members))
-    monkeypatch.setattr(watchdogs, "PUNCTUAL", frozenset())
-    async with world.running() as lrm:
-        await world.configure("vm: 100\n")
-        await until(lambda: lrm._needs_lease and "n2 has 0.2.0" in lrm._watchdog_report().problem)
-        assert not (world.device.connections or late_resets.read(world.store, ["n1"]))
-        members[:] = [NodeVersion("n2", True, Advertised()), NodeVersion("n3", False, Advertised())]
-        await until(lambda: world.guests.started == {100})
 
 
 async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_once(world: World) -> None:

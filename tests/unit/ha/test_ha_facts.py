@@ -16,7 +16,7 @@ async def test_the_present_usage_of_a_guest_is_read_only_if_the_scheduler_needs_
         await store.write(f"nodes/n1/qemu-server/{vmid}.conf", "cores: 4\nmemory: 1024\n")
     running = GuestRecord(vmid=100, name="a", status="running", cpu=0.5, cpus=4, mem=7)
     stopped = GuestRecord(vmid=101, name="b", status="stopped", cpus=4)
-    await store.publish(KEY, encode_records([running, stopped], compressed=False))
+    await store.publish(KEY, encode_records([running, stopped]))
     facts = GuestFacts(store)
     assert {resource.usage for resource in facts.resources().values()} == {None}
     resources = facts.resources(measured=True)

@@ -87,7 +87,7 @@ async def test_a_lost_node_is_recorded_with_its_running_guests_and_an_orderly_sh
     for vmid in states:
         await store.write(f"nodes/n2/qemu-server/{vmid}.conf", "")
     records = [GuestRecord(vmid=vmid, name="", status=state) for vmid, state in states.items()]
-    await store.publish(KEY, encode_records(records, compressed=False))
+    await store.publish(KEY, encode_records(records))
     store._node = "n1"
     await store.write(shutdown_record_path("n3"), "{}")
     async with recording(store) as history:

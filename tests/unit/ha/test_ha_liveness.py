@@ -44,9 +44,7 @@ def test_a_lease_needs_a_majority_and_runs_from_the_heartbeat_on() -> None:
 
 def certain(node: Liveness, other: str, now: float) -> float:
     """Returns the seconds until ``node`` can be sure that the node ``other`` has been reset."""
-    seconds = node.beat(now, idle=True).reports[other].reset_in_s
-    assert seconds is not None
-    return seconds
+    return node.beat(now, idle=True).reports[other].reset_in_s
 
 
 def test_a_node_with_a_short_lease_is_waited_for_less_once_its_usual_lease_has_ended() -> None:

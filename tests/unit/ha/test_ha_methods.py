@@ -16,12 +16,6 @@ from msgspec.structs import replace
 from stand_ins import Everything
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import (
-    Advertised,
-    own_advertised,
-    render_version_file,
-    version_file_path,
-)
 from kvorum.core.ids import Upid
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
@@ -99,8 +93,6 @@ async def api(tmp_path: Path) -> Api:
     await store.write("storage.cfg", STORAGES)
     for vmid, text in GUESTS.items():
         await store.write(config_path("n1", vmid), text)
-    for node in ("n2", "n3"):
-        await store.write(version_file_path(node), render_version_file(own_advertised("0.5.0")))
     return Api(store, tmp_path)
 
 
@@ -156,12 +148,6 @@ async def test_a_guest_that_ha_cannot_manage_is_refused(
     with pytest.raises(KvorumError, match=message):
         await api("POST", "resources", **parameters)
     assert api.text("ha/resources.cfg") == ""
-
-
-async def test_a_node_of_an_older_version_is_named(api: Api) -> None:
-    await api.store.write(version_file_path("n3"), render_version_file(Advertised("0.1.0")))
-    with pytest.raises(KvorumError, match=r"0\.5 or later on all nodes; n3 has 0\.1\.0\. Upgrade n3\."):
-        await api("POST", "resources", sid="100")
 
 
 async def test_a_strict_rule_makes_room_for_a_storage_that_few_nodes_have(api: Api) -> None:
@@ -512,7 +498,7 @@ async def test_the_outlook_of_a_node_has_all_its_running_guests(api: Api) -> Non
     await api("POST", "resources", sid="100")
     await daemons(api.store)
     records = [GuestRecord(vmid=vmid, name="", status="running") for vmid in (100, 101)]
-    await api.store.publish(GUESTS_TOLD, encode_records(records, compressed=False))
+    await api.store.publish(GUESTS_TOLD, encode_records(records))
     rows = {row["node"]: row for row in await api("GET", "/kvorum/cluster/ha/outlook")}
     causes = {guest["vmid"]: guest["cause"] for guest in rows["n1"]["guests"]}
     assert causes == {100: "alone", 101: "unmanaged"}

@@ -148,5 +148,3 @@ def test_the_fencing_row_says_whether_the_patient_timing_applies() -> None:
         return next(row for row in overview(facts) if row["type"] == "fencing")
 
     assert fencing(replace(FACTS, is_patient=True)) == {**fencing(FACTS), "kvorum-patience": 300}
-    row = fencing(replace(FACTS, patience_obstacle="n3 has 0.5.0."))
-    assert row["kvorum-trouble"] == "HA uses its usual timing. n3 has 0.5.0." and "kvorum-patience" not in row

@@ -11,15 +11,13 @@ import threading
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 from aiohttp import web
-from metrics_world import NODE, SERVERS, World, encoded, eventually, free_port, http_server
+from metrics_world import SERVERS, World, encoded, eventually, free_port, http_server
 from patient_loop import fast_forward
 from three_nodes import ThreeNodes
 
 from kvorum.cluster.keys import certificates
-from kvorum.core import features
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.metrics import catalog, configuration, lines, lookup, transport
 from kvorum.metrics.catalog import Reading, Table
@@ -181,22 +179,18 @@ async def test_an_unknown_certificate_is_accepted_only_on_request(world: World, 
     assert [row["id"] for row in await world.call("GET", SERVERS)] == ["db", "otel"]
 
 
-async def test_udp_is_never_called_ok_and_an_old_node_is_named(world: World) -> None:
-    old = features.render_version_file(features.Advertised("0.2.0", ()))
-    await world.store.write(features.version_file_path("n3"), old)
-    current = msgspec.structs.replace(NODE, features=features.own_advertised("0.3.0").features)
-    await world.store.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(current))
+async def test_udp_is_never_called_ok(world: World) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as receiver:
         receiver.bind(("127.0.0.1", 0))
         async with world.exporter.running():
             await world.add("db", "influxdb", receiver.getsockname()[1], mtu=512, server="localhost")
-            assert "did not refuse" in world.warnings[0] and "No figures come from n3" in world.warnings[1]
+            assert "did not refuse" in world.warnings[0]
 
             async def states() -> list[str]:
                 rows = await world.call("GET", STATUS)
                 return [row["state"] for row in rows] if rows[0].get("sent") else []
 
-            assert await eventually(states) == ["unconfirmed", "unknown", "too-old"]
+            assert await eventually(states) == ["unconfirmed", "unknown", "unknown"]
         for packet in (receiver.recv(65536) for _ in range(5)):
             assert len(packet) <= 512 - 48 and packet.endswith(b"\n")
 

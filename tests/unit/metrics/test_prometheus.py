@@ -67,7 +67,7 @@ async def test_a_backup_that_cannot_be_listed_keeps_its_age(world: World, storag
     assert values["kvorum_guest_backup_level", "web", "n1", "100"] == 1
 
 
-async def test_only_prometheus_gets_sizes_of_a_dead_storage_as_in_version_0_2(world: World) -> None:
+async def test_only_prometheus_gets_sizes_of_a_dead_storage(world: World) -> None:
     values = await scrape(world)
     for name in ("up", "used_bytes", "size_bytes"):
         assert values[f"kvorum_storage_{name}", "n1", "dead"] == 0
@@ -91,18 +91,18 @@ async def test_pveproxy_answers_without_pvedaemon_and_without_asking_corosync(
     assert in_daemon["kvorum_metric_server_sent_total", "n1", "db"] == 3
 
 
-@pytest.mark.parametrize("source", ["present_shape", "node_versions", "configuration_of"])
+@pytest.mark.parametrize("source", ["present_shape", "Nodes", "configuration_of"])
 async def test_a_failing_source_loses_only_its_own_figures(
     world: World, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, source: str
 ) -> None:
-    def fail(store: MemoryStore) -> None:
+    def fail(*_: object) -> None:
         raise ValueError("broken")
 
-    monkeypatch.setattr(verdict_reader if source == "node_versions" else collector, source, fail)
+    monkeypatch.setattr(verdict_reader if source == "Nodes" else collector, source, fail)
     for _ in range(2):
         values = await scrape(world)
         assert values["kvorum_quorate",] == values["kvorum_guest_up", "web", "n1", "100"] == 1
-        assert (("kvorum_quorum_tolerated_failures",) in values) == (source == "node_versions")
+        assert (("kvorum_quorum_tolerated_failures",) in values) == (source == "Nodes")
     assert caplog.text.count("some figures are left out") == 1
 
 

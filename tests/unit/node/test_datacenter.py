@@ -13,7 +13,6 @@ from node_world import context
 from pydantic import ValidationError
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.guests.registry import config_path
 from kvorum.interface import NoParameters, read_json
 from kvorum.node import wake
@@ -29,7 +28,6 @@ from kvorum.node.methods.status import Config, ConfigQuery
 from kvorum.node.node_config import WakeRequest, wake_request
 from kvorum.replication.methods import status as replication
 from kvorum.replication.methods.status import NodeReplication
-from kvorum.store import node_versions
 
 
 async def test_options_are_set_shown_as_objects_and_taken_out() -> None:
@@ -195,12 +193,8 @@ async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:
     assert "se@cret" in str(await datacenter.read_options(admin, NoParameters()))
 
 
-async def test_the_patient_timing_waits_for_the_upgrade_of_all_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    ctx, members = context(), [NodeVersion("n2", True, Advertised("0.5.0", ()))]
-    monkeypatch.setattr(node_versions, "node_versions", lambda store: NodeVersions(members))
-    with pytest.raises(KvorumError, match=r"patient timing needs Kvorum 0\.6 on all nodes; n2 has 0\.5\.0"):
-        await datacenter.set_options(ctx, Options(ha="timing=patient"))
-    members.clear()
+async def test_the_patient_timing_can_be_chosen() -> None:
+    ctx = context()
     await datacenter.set_options(ctx, Options(ha="timing=patient"))
     assert (await datacenter.read_options(ctx, NoParameters()))["ha"] == {"timing": "patient"}
 

@@ -50,7 +50,6 @@ def facts(*votes: int, device: bool = False) -> Facts:
         (facts(1, 1, 1, 1, 1), [], []),
         (replace(facts(2, 1), running="VM 100", sync_jobs=["101-0"]), ["guests-run", "sync-target"], None),
         (replace(facts(1, 1, 1, 1, 1), lost=["n5"], stopped="VM 100"), ["nodes-lost"], ["guests-stay"]),
-        (replace(facts(2, 1), too_old="n1 has 0.5.0."), ["too-old"], None),
         (facts(1), ["single-node"], []),
     ],
 )

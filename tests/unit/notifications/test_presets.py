@@ -12,8 +12,7 @@ from mail_server import Mailbox, mail_server
 from memory_store import MemoryStore
 from stand_ins import Everything
 
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.core.errors import ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.notifications import presets, webhook
 from kvorum.notifications.choosing import Question, answer
@@ -24,7 +23,6 @@ from kvorum.notifications.methods.presets import NewTarget, add
 from kvorum.notifications.model import Notification
 from kvorum.notifications.notifier import configuration
 from kvorum.notifications.senders import Senders
-from kvorum.store import Member, Membership
 
 MARKUP = '<!channel> @everyone *a* _b_ `c` [d](http://e.example) &amp; "f" \\ {{secrets.token}} ö 🎉'
 FAILED = Notification("Backup failed", "No space left", "error", 1_773_435_604, {"type": "vzdump"})
@@ -145,14 +143,6 @@ async def test_a_wrong_value_is_named_but_not_repeated(preset: str, values: Any,
     with pytest.raises(ParameterError) as error:
         await (node := Node()).add(preset, **values)
     assert list(error.value.errors) == [wrong] and "hush" not in str(error.value) and node.text == ""
-
-
-async def test_a_preset_waits_until_all_nodes_can_send_it() -> None:
-    node, members = Node(), (Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.2", True))
-    node.store.set_membership(Membership("test", members, True, 1))
-    await node.store.write(version_file_path("n2"), render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5 or later on all nodes; n2 has 0\.3\.0"):
-        await node.add("ntfy", topic="a")
 
 
 def body_of(options: str) -> bytes | None:

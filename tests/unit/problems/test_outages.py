@@ -8,14 +8,12 @@ import sys
 from collections.abc import Collection
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 from problem_world import Cluster, rows, with_guests
 from unit.problems.test_problem_causes import entry, failed, groups
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.problems import listing
-from kvorum.core.features import Advertised
 from kvorum.core.problems import Object, Severity
 from kvorum.notifications import Event, cluster_state, outages, service, wording
 from kvorum.notifications.conditions import FILE, Conditions
@@ -23,7 +21,6 @@ from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.matching import targets_of
 from kvorum.notifications.model import Notification
 from kvorum.problems import returns
-from kvorum.replication.records.freshness_reader import CATCH_UP_KEY
 
 GUEST = Object.guest(100)
 UNPROTECTED = entry("ha-unprotected", GUEST, vmid=100, cause="replica")
@@ -170,13 +167,6 @@ async def test_a_fault_or_a_doubt_rules_out_protected_again(
 
 async def test_the_all_clear_waits_for_another_node_that_catches_up(cluster: Cluster) -> None:
     cluster.reports("n1", entry("replica-catching-up", GUEST, Severity.NOTICE, awaits="n2"))
-    assert len(await Reporter(cluster, "node-lost").news()) == 1
-
-
-async def test_the_all_clear_waits_for_the_jobs_of_the_previous_release(cluster: Cluster) -> None:
-    """Such a node publishes its progress, but has no entry for it."""
-    cluster.put(CATCH_UP_KEY, "n2", msgspec.msgpack.encode({"100-0": 5}))
-    cluster.runs("n2", Advertised("0.4.0", ()))
     assert len(await Reporter(cluster, "node-lost").news()) == 1
 
 

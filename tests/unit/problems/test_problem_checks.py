@@ -10,13 +10,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-import msgspec
 import pytest
 from driven_clock import hurry, settle
 from guests_world import NodeView
 from memory_store import MemoryStore
 
-from kvorum.core import features
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Problem
 from kvorum.guests.registry import Registry
@@ -71,6 +69,13 @@ def pair(local: str, *, n2_online: bool = True) -> MemoryStore:
     return MemoryStore(local, Membership("lab", members, True, 1))
 
 
+async def started_pair() -> MemoryStore:
+    """Returns the store of two nodes, after n2's daemons have started."""
+    shared = pair("n1")
+    await NodeView("n2", shared).publish(report.KEY, report.encode("n2", []))
+    return shared
+
+
 @pytest.fixture
 async def api() -> AsyncIterator[socket.socket]:
     """A bound socket that stands for n2's API. It refuses connections until the test calls ``listen``."""
@@ -81,30 +86,29 @@ async def api() -> AsyncIterator[socket.socket]:
 
 
 async def test_a_closed_api_port_is_a_problem_of_its_node(api: socket.socket) -> None:
-    (problem,) = await ports.check(pair("n1"), api.getsockname()[1])
+    n1 = NodeView("n1", await started_pair())
+    (problem,) = await ports.check(n1, api.getsockname()[1])
     assert (problem.code, problem.object.id) == ("api-port-closed", "n2")
     api.listen()
-    assert await ports.check(pair("n1"), api.getsockname()[1]) == []
+    assert await ports.check(n1, api.getsockname()[1]) == []
 
 
 async def test_the_ports_of_a_node_that_is_still_starting_are_no_problem(api: socket.socket) -> None:
     shared = pair("n1")
     store, n2 = NodeView("n1", shared), NodeView("n2", shared)
-    record = {"version": "0.3.0"}
-    await n2.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
     assert await ports.check(store, api.getsockname()[1]) == []
     await n2.publish(report.KEY, report.encode("n2", []))
     assert codes(await ports.check(store, api.getsockname()[1])) == ["api-port-closed"]
 
 
 async def test_the_ports_of_a_node_that_shuts_down_are_no_problem(api: socket.socket) -> None:
-    shared = pair("n1")
+    shared = await started_pair()
     await NodeView("n2", shared).publish(closing.NODE_KEY, closing.DONE)
     assert await ports.check(NodeView("n1", shared), api.getsockname()[1]) == []
 
 
 async def test_a_node_that_has_booted_gets_time_to_open_its_api_port(api: socket.socket) -> None:
-    shared, port = pair("n1"), api.getsockname()[1]
+    shared, port = await started_pair(), api.getsockname()[1]
     n1, n2 = NodeView("n1", shared), NodeView("n2", shared)
     announcing = asyncio.create_task(ports.announce_start(n2, port))
     while not n1.published(ports.STARTING_KEY):
@@ -130,8 +134,8 @@ async def test_the_migration_ports_are_tested_at_the_other_nodes_test_port(
     n1, n2 = pair("n1"), pair("n2")
     listener = port_listener.PortListener(n2)
     await listener.update()
-    published = n2.published(port_listener.KEY)
-    monkeypatch.setattr(n1, "published", lambda key: published if key == port_listener.KEY else {})
+    published = {port_listener.KEY: n2.published(port_listener.KEY), report.KEY: {"n2": b"a report"}}
+    monkeypatch.setattr(n1, "published", lambda key: published.get(key, {}))
     (test,) = port_listener.endpoints(n1, "n2")
     assert test.first_port <= test.port <= test.last_port
     assert await ports.check(n1, api.getsockname()[1]) == []

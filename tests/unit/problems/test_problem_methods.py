@@ -89,11 +89,11 @@ async def test_a_node_without_quorum_answers(cluster: Cluster) -> None:
     assert await seen(cluster) == ["read-only n1", "node-offline n2", "node-offline n3", "fault n1"]
 
 
-async def test_a_silent_and_an_old_node_are_entries(cluster: Cluster) -> None:
+async def test_silent_nodes_and_different_versions_are_entries(cluster: Cluster) -> None:
     cluster.put(report.KEY, "n2", b"junk")
     del cluster.values[report.KEY]["n3"]
-    cluster.runs("n3", Advertised("0.2.0", ("replication",)))
-    assert await seen(cluster) == ["node-silent n2", "versions-differ", "node-too-old n3"]
+    cluster.runs("n3", Advertised("0.6.0", ()))
+    assert await seen(cluster) == ["node-silent n2", "node-silent n3", "versions-differ"]
 
 
 @pytest.mark.parametrize(

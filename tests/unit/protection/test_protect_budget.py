@@ -191,7 +191,6 @@ def test_settled_choices_stay_although_the_space_has_gone() -> None:
     [
         ({"may": lambda path, privilege: privilege != "Datastore.Allocate"}, "full-by-right"),
         ({"may": lambda path, privilege: path != "/storage/local-restic"}, "full-by-right"),
-        ({"has_places": False}, "full-by-version"),
         ({"without_restic": frozenset({"n2"})}, "full-by-program"),
         ({"storage_ids": frozenset({"local-restic"})}, "full-by-name"),
         ({"without_dump": frozenset({"local"})}, "full-by-kind"),
@@ -204,7 +203,7 @@ def test_where_incremental_backups_are_not_possible_the_job_writes_archives(
     (guest,) = plan(guests, replace(servers(guests), **facts), INCREMENTAL).guests
     assert (guest.backup.state, job(guest)["storage"], kinds(guest)[0]) == ("chosen", "local", "schedule")
     assert [each.code for each in guest.backup.warnings] == [code]
-    assert ("restore-test" in job(guest)) == (code != "full-by-version")
+    assert "restore-test" in job(guest)
 
 
 def test_the_restic_storage_is_reused_and_a_lone_node_gets_one_too() -> None:

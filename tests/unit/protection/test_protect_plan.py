@@ -216,11 +216,8 @@ def test_without_a_shared_storage_two_nodes_keep_the_tested_backups_and_both_cou
         ("n1", 120, True),
         ("n2", 120, False),
     ]
-    for plain in (
-        planned(one, replace(CLUSTER, is_current=False, has_places=False)),
-        planned(one, has_twins=False, tests=False),
-    ):
-        assert ["second-node" in step.settings for step in plain.backup.steps] == [False, False]
+    plain = planned(one, has_twins=False, tests=False)
+    assert ["second-node" in step.settings for step in plain.backup.steps] == [False, False]
 
 
 def test_what_a_guest_does_not_need_is_set_up_only_on_request() -> None:
@@ -260,10 +257,9 @@ def test_only_a_large_disk_whose_replica_is_qcow2_keeps_fewer() -> None:
     assert histories(guests, qcow2_storages=frozenset({"local"})) == [A_DAY, fewer]
 
 
-def test_the_callers_rules_win_and_older_nodes_get_no_option_that_they_lack() -> None:
+def test_the_callers_rules_win() -> None:
     assert histories([guest()], 12, Choices(prune_points="keep-daily=7")) == [("keep-daily=7", [])]
     assert histories([guest()], choices=Choices(prune_points="keep-last=1")) == [("", [])]
-    assert histories([guest()], thins_points=False) == [("", ["no-history-yet"])]
     (step,) = planned(guest(jobs=[TO_N2]), prune_points="keep-daily=7").replica.steps
     assert (step.kind, step.settings) == ("replicate", {"target": "n2"})
 
@@ -280,5 +276,4 @@ def test_a_running_guest_starts_with_its_node_unless_the_user_has_chosen() -> No
     assert gets_onboot() and planned(guest()).onboot is None
     assert not gets_onboot(f"{DISK}\nonboot: 0") and not gets_onboot(f"{DISK}\nonboot: 1")
     assert not gets_onboot(wanted={"replica": False, "ha": False, "backup": False})
-    assert not gets_onboot(cluster=replace(CLUSTER, sets_onboot=False))
     assert not gets_onboot(cluster=replace(CLUSTER, may=lambda path, right: right != "VM.Config.Options"))

@@ -57,7 +57,6 @@ def stock(
     *,
     at: float = NOW,
     offline: str = "",
-    old: str = "",
     dead: str = "",
     config: str = STORAGES,
 ) -> Stock:
@@ -66,11 +65,10 @@ def stock(
     lists: dict[str, dict[str, BackupList]] = {}
     for place, entries in (places | ({"n2/nas": [BACKUP]} if backups is None else backups)).items():
         node, storage = place.split("/")
-        if node != old:
-            found = BackupList(storage, at, None if entries is None else tuple(entries))
-            lists.setdefault(node, {})[storage] = found
+        found = BackupList(storage, at, None if entries is None else tuple(entries))
+        lists.setdefault(node, {})[storage] = found
     answering = {(each, node): each != dead for each in ("local", "usb", "nas") for node in NODES}
-    nodes = Nodes(NODES, set(NODES) - {offline}, {old}, answering)
+    nodes = Nodes(NODES, set(NODES) - {offline}, answering)
     return Stock.of(lists, StorageConfig.parse(config).entries, nodes)
 
 
@@ -120,7 +118,7 @@ BACKUPS = {
     "just made": (stock({}, at=LAST), {}, "backup-unknown unlisted"),
     "on a former node": (stock({"n3/usb": [BACKUP]}), LOCAL, "backup-ok"),
     "on a lost node": (stock({"n3/usb": [BACKUP]}, offline="n3"), LOCAL, "backup-unknown offline"),
-    "on 0.3": (stock({}, old="n3"), {"record": BackupState(1, LAST)}, "backup-unknown too-old"),
+    "somewhere": (stock({}, offline="n3"), {"record": BackupState(1, LAST)}, "backup-unknown offline"),
     "in a folder": (stock({}), {"record": BackupState(1, LAST, 0, LAST)}, "backup-unknown folder"),
 }
 

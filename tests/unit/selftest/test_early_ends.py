@@ -28,7 +28,6 @@ def ctx(monkeypatch):
     ctx.config().entries, ctx.situation().armed = [], set()
     ctx.status, ctx.lrm = Mock(resources={}, maintenance=()), Mock(watchdog=Mock(problem=""))
     for name, fake in {
-        "node_versions": lambda store: Mock(missing_feature_message=lambda feature: ""),
         "present_shape": AsyncMock(return_value=(None, True)),
         "survivors": Mock(return_value=Mock(quorate=True, resets=())),
         "has_ha": lambda store: True,

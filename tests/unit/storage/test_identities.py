@@ -74,7 +74,7 @@ def test_the_backups_of_one_vm_never_displace_those_of_another() -> None:
     assert kept(volumes, {"keep-last": 1}) == [volumes[index].volid for index in (4, 2, 1)]
 
 
-def test_a_restic_backup_keeps_its_identity_when_an_old_node_changes_its_notes() -> None:
+def test_a_restic_backup_keeps_its_identity_if_a_later_record_lacks_it() -> None:
     tags = [
         data_tags("k", "backup/vzdump-qemu-100-2026_01_01-00_00_00.restic"),
         [Record(key="k", identity=MINE).tag],

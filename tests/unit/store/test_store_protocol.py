@@ -37,15 +37,6 @@ def test_a_record_on_disk_is_as_it_always_was() -> None:
     assert msgspec.msgpack.decode(RECORD, type=Record) == record
 
 
-def test_an_older_release_skips_the_fields_for_forced_quorum() -> None:
-    for new in (View(2, {1: "n1"}, 1.5, "h", forced=True), Ballot(2, 3, configured=3, borrowed=1)):
-        known = [name for name in new.__struct_fields__ if name not in ("forced", "configured", "borrowed")]
-        old = msgspec.msgpack.decode(
-            msgspec.msgpack.encode(new), type=msgspec.defstruct("Old", known, array_like=True)
-        )
-        assert msgspec.structs.astuple(old) == msgspec.structs.astuple(new)[: len(known)]
-
-
 def test_old_bytes_still_decode() -> None:
     change = messages.Change(
         3,

@@ -101,9 +101,8 @@ async def test_a_kept_value_returns_after_a_restart_of_the_store(tmp_path: Path)
         await client.close()
 
 
-@pytest.mark.parametrize("renews", [True, False])
-async def test_kept_values_are_repeated_only_beside_a_node_without_renewals(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renews: bool
+async def test_kept_values_are_renewed_without_being_sent_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     paths = Paths.under(tmp_path)
     async with (
@@ -112,10 +111,9 @@ async def test_kept_values_are_repeated_only_beside_a_node_without_renewals(
     ):
         await client.transact([])
         monkeypatch.setattr(type(host), "status", replace(host.status, members=frozenset({0, 2})))
-        host.renewing.update(["n2"] if renews else [])
         client.keep_published("k", b"1")
         await skip(60)
-        assert client.published("k") and (host.values.version("n1", "k") == 1) == renews
+        assert client.published("k") and host.values.version("n1", "k") == 1
 
 
 async def test_a_renewal_revives_a_value_unless_a_change_was_missed() -> None:

@@ -44,8 +44,7 @@ export type Item<List> = List extends readonly (infer One)[] ? One : never;
 export type Row<Path extends string> = Item<Answer<Path>>;
 
 /**
- * `T` with only the fields `Keys` required. The page uses it where it also builds such objects itself, and
- * where a node with an older version leaves fields out.
+ * `T` with only the fields `Keys` required. The page uses it where it also builds such objects itself.
  */
 export type Having<T, Keys extends keyof T> = Pick<T, Keys> & Partial<T>;
 

@@ -1,7 +1,7 @@
 /** The requests for backup jobs. */
 
 import type { Having, Row } from "./answers";
-import { ApiError, call, type Parameters } from "./client";
+import { call, type Parameters } from "./client";
 import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
 
@@ -50,14 +50,7 @@ export async function runJob(
   return answers.filter((answer) => answer.startsWith("UPID:"));
 }
 
-/** An older node runs a job without the options that it does not know, as it does on the schedule. */
-export async function runOn(node: string, options: Parameters): Promise<string> {
-  try {
-    return await call("POST", `${nodePath(node)}/vzdump`, options);
-  } catch (error) {
-    const fields = error instanceof ApiError ? error.fields : {};
-    const known = Object.entries(options).filter(([key]) => !fields[key]?.includes("not defined in schema"));
-    if (known.length === Object.keys(options).length) throw error;
-    return runOn(node, Object.fromEntries(known));
-  }
+/** Starts a backup on one node. */
+export function runOn(node: string, options: Parameters): Promise<string> {
+  return call("POST", `${nodePath(node)}/vzdump`, options);
 }

@@ -98,8 +98,6 @@ const SENDS_PASSWORD =
   /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
 /** The status codes with which a proxy or a node reports that it could not reach the next server. */
 const UNREACHABLE_STATUSES = new Set([502, 504, 595, 596]);
-/** How a node with Kvorum 0.2, which sends no codes, refuses a save with an outdated digest. */
-const OUTDATED_DIGEST = /detected modified configuration/;
 /**
  * How long to wait for an answer.
  * Changes get more time than reads, because the server may have to ask other nodes.
@@ -257,8 +255,7 @@ async function readBody(response: Response): Promise<Body> {
 /** Converts an answer to an error, with the page's sentences in place of all texts whose code it knows. */
 async function errorOf(status: number, reason: string, body: Body, path: string): Promise<ApiError> {
   const said = [body.message?.trim(), reason].find(Boolean) ?? `HTTP ${status}`;
-  const { errors = {}, causes = {} } = body;
-  const cause = body.cause ?? (OUTDATED_DIGEST.test(said) ? { code: "edited", values: {} } : undefined);
+  const { errors = {}, causes = {}, cause } = body;
   const sentenceFor = cause && (await loadSentences());
   const say = (coded: Cause | undefined) => coded && sentenceFor?.(coded, currentLanguage());
   const segment = /^(?:\/kvorum)?\/nodes\/([^/]+)/.exec(path)?.[1];

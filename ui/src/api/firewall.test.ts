@@ -14,7 +14,6 @@ vi.mock("./live", () => ({
 const GUEST = { type: "qemu", node: "n1", vmid: 100 } as const;
 const PATH = "/nodes/n1/qemu/100/config";
 const CHANGE = { net0: "virtio,bridge=vmbr0,firewall=1", digest: "a" };
-const PENDING = "no filter; the change is pending and takes effect at the next start";
 const refusal = (fields: Record<string, string>) => new ApiError(400, { message: "refused", fields });
 
 beforeEach(() => {
@@ -25,11 +24,4 @@ test("the server is asked to take back a refused switch, and nothing more is wri
   send.mockRejectedValueOnce(refusal({ net0: "no filter" }));
   await expect(switchCard(GUEST, "net0", true)).rejects.toThrow("no filter");
   expect(send.mock.calls).toEqual([["PUT", PATH, { ...CHANGE, "kvorum-revert-failed": 1 }]]);
-});
-
-test("a switch that an older node can't take back is said to be pending", async () => {
-  send.mockRejectedValueOnce(refusal({ "kvorum-revert-failed": "unknown" }));
-  send.mockRejectedValueOnce(refusal({ net0: PENDING }));
-  await expect(switchCard(GUEST, "net0", true)).rejects.toThrow(PENDING);
-  expect(send).toHaveBeenLastCalledWith("PUT", PATH, CHANGE);
 });

@@ -1773,7 +1773,7 @@ export interface Answers {
     data: Array<{
       id: string;
       node: string;
-      state: "ok" | "unconfirmed" | "failing" | "unknown" | "offline" | "too-old";
+      state: "ok" | "unconfirmed" | "failing" | "unknown" | "offline";
       sent?: number;
       dropped?: number;
       last_success?: number;
@@ -1913,13 +1913,13 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
+            code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -1950,13 +1950,13 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
+            code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -1987,13 +1987,13 @@ export interface Answers {
             holders: Array<string>;
           }>;
           obstacle?: {
-            code: "alone" | "template" | "offline" | "old-node" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
+            code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "no-history-yet" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-version" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -2345,12 +2345,12 @@ export interface Answers {
       type?: "qemu" | "lxc";
       node: string;
       loses: Array<{
-        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "old-node" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
+        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
         names: Array<string>;
         text: string;
       }>;
       effects: Array<{
-        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "old-node" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
+        code: "kept-as-snapshot" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "left-out" | "detached" | "unchanged" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "lacks" | "firewall";
         names: Array<string>;
         text: string;
       }>;
@@ -2410,11 +2410,7 @@ export interface Answers {
         earlier?: 0 | 1;
         detaches?: Array<string>;
       }>;
-      unseen: Array<{
-        node?: string;
-        storage?: string;
-        reason: "offline" | "silent" | "too-old";
-      }>;
+      unseen: Array<{ node?: string; storage?: string; reason: "offline" | "silent" }>;
       node?: string;
       type?: "qemu" | "lxc";
       parent?: string;

@@ -2,7 +2,7 @@
 
 import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
-import { ApiError, call } from "./client";
+import { call } from "./client";
 import { callAndRefresh, refreshAll, reread, startTask, useGuest, useLive } from "./live";
 import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
 
@@ -97,15 +97,10 @@ export function nextId(): Promise<string> {
   return call("GET", "/cluster/nextid");
 }
 
-const REVERT_FAILED = "kvorum-revert-failed";
-
 /** Sends settings. A change that the running guest refuses is taken back, because the next start may fail too. */
 async function sendSettings<T>(settings: Settings, send: (parameters: Settings) => Promise<T>): Promise<T> {
   try {
-    return await send({ ...settings, [REVERT_FAILED]: 1 });
-  } catch (error) {
-    if (!(error instanceof ApiError && REVERT_FAILED in error.fields)) throw error;
-    return await send(settings); // Kvorum 0.4 lacks the parameter.
+    return await send({ ...settings, "kvorum-revert-failed": 1 });
   } finally {
     void refreshAll();
   }

@@ -3,7 +3,7 @@
 import { useQueries, useQuery } from "@tanstack/react-query";
 import { storagesFor } from "../hardware/disk";
 import type { Answer, Row } from "./answers";
-import { ApiError, call } from "./client";
+import { call } from "./client";
 import { useStorages } from "./guest";
 import { startTask } from "./live";
 import { nodePath, storagePath } from "./paths";
@@ -11,16 +11,8 @@ import { nodePath, storagePath } from "./paths";
 export type Iso = Row<"/kvorum/nodes/{}/storage/{}/isos">;
 export type Size = Answer<"/kvorum/nodes/{}/launch">["sizes"][number];
 
-async function listIsos(node: string, storage: string): Promise<Iso[]> {
-  try {
-    return await call("GET", `/kvorum${storagePath(node, storage)}/isos`);
-  } catch (error) {
-    // A node with Kvorum 0.5 only lists its images.
-    if (!(error instanceof ApiError) || ![404, 501].includes(error.status)) throw error;
-    const rows = await call("GET", `${storagePath(node, storage)}/content`, { content: "iso" });
-    return rows.map(({ volid }) => ({ volid, title: "", ostype: "", memory: 0, disk: 0, drivers: 0 }));
-  }
-}
+const listIsos = (node: string, storage: string): Promise<Iso[]> =>
+  call("GET", `/kvorum${storagePath(node, storage)}/isos`);
 
 /** Returns a node's storages for ISO images, and the images with their systems. */
 export function useIsos(node: string) {

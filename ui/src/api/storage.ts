@@ -14,7 +14,7 @@ export const useContent = (node: string, storage: string) =>
 
 export type StorageUsage = Answer<"/kvorum/nodes/{}/storage/{}/usage">;
 
-/** Returns what fills a storage, or null if its node has an older release. */
+/** Returns what fills a storage, or null if the user may not see that. */
 export const useUsage = (node: string, storage: string) =>
   useLive(["volumes", node, storage, "usage"], `/kvorum${storagePath(node, storage)}/usage`, {
     missing: null,

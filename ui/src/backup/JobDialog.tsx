@@ -4,7 +4,6 @@ import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { addJob, changeJob, jobPath, type BackupJob } from "../api/backupJobs";
 import { usePools } from "../api/pools";
-import { useProblemRows } from "../api/problems";
 import { useDigest } from "../api/digest";
 import { useStorageEntries } from "../api/storages";
 import { useText } from "../i18n/text";
@@ -54,8 +53,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const proposed = entry?.["prune-backups"] ? "storage" : NEW_JOB.retention;
   const retention = choseRetention ? draft.retention : proposed;
   const [choseSettings, setChoseSettings] = useState(job !== undefined);
-  const hasOlderNodes = useProblemRows().data?.some(({ code }) => code === "versions-differ") ?? false;
-  const usual = hasOlderNodes || draft.values.dumpdir ? "" : "1";
+  const usual = draft.values.dumpdir ? "" : "1";
   const settings = choseSettings ? (draft.values.settings ?? "") : usual;
   const [choseSecond, setChoseSecond] = useState(job !== undefined);
   const hasOtherNode = entry !== undefined && isOnEachNode(entry) && !entry.nodes && cluster.nodes.length > 1;

@@ -79,7 +79,7 @@ describe("printJob", () => {
     expect(printJob(after, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups,exclude" });
   });
 
-  it("reads structured settings like the texts of older nodes", () => {
+  it("reads structured settings like their texts", () => {
     const texts = { ...NIGHTLY, fleecing: "enabled=0", "exclude-path": "/a,/b" } as unknown as BackupJob;
     const structured = {
       ...NIGHTLY,

@@ -241,7 +241,7 @@ function settingsOf({ enabled, retention, rules, values }: JobForm): Record<stri
 
 const isOn = (value: unknown): boolean => value === true || /^(1|on|yes|true)$/.test(String(value));
 
-/** Returns a setting as a parameter. The API returns some settings as objects or lists, and Kvorum 0.2 as text. */
+/** Returns a setting as a parameter. The API returns some settings as objects or lists. */
 function textOf(value: unknown): string {
   if (typeof value === "string" || typeof value === "number") return String(value);
   if (typeof value !== "object" || value === null) return "";

@@ -119,7 +119,7 @@ function withEdit(edits: Values, name: string, value: string): Values {
 function parametersOf({ sshkeys = "", ipconfig0: ip = "", gw = "", onboot, ...rest }: Values): Values {
   const ipconfig0 = ip && `ip=${ip}${gw && `,gw=${gw}`}`;
   const changes = { node: "", sshkeys: printKeys(sshkeys), ipconfig0 };
-  // A node with Kvorum 0.5 refuses `onboot`, so the default is left to the server.
+  // The default of `onboot` is left to the server.
   return filled({ ...rest, ...changes, onboot: onboot === "0" ? "0" : "" });
 }
 

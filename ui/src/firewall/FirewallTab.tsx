@@ -1,7 +1,6 @@
 /** The firewall's tabs of the datacenter, of a node and of a guest. */
 
 import { useQueries } from "@tanstack/react-query";
-import { ApiError } from "../api/client";
 import {
   CLUSTER,
   guestPlace,
@@ -43,8 +42,7 @@ function useReports(nodes: readonly string[], cluster: Cluster): NodeReport[] | 
     const own = options[index]?.data;
     if (data && own && !error)
       return { node, state: data.state, isEnabled: Boolean(own.enable), status: data };
-    const isTooOld = error instanceof ApiError && error.status === 501;
-    return { node, state: index < 0 ? "offline" : isTooOld ? "too-old" : "silent", isEnabled: false };
+    return { node, state: index < 0 ? "offline" : "silent", isEnabled: false };
   });
 }
 

@@ -34,7 +34,6 @@ test.each<[Partial<GuestStatus>, string, string]>([
 
 test.each<[NodeState[], "on" | "off", string, string]>([
   [["running", "running"], "on", "filtered", "in force on n1, n2."],
-  [["running", "too-old"], "on", "partly", "older Kvorum on n2"],
   [["silent"], "on", "unknown", "no report from n1"],
   [["off", "offline"], "off", "open", "firewall is off"],
   [["off", "failed"], "off", "unknown", "could not be loaded on n2"],

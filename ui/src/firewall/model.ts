@@ -4,7 +4,7 @@ import type { GuestStatus, Hit, Level, NodeStatus, Origin, Rule } from "../api/f
 import type { FirewallText } from "../i18n/firewall";
 
 /** What the page knows of a node's firewall. `silent` covers every failed request. */
-export type NodeState = NodeStatus["state"] | "offline" | "silent" | "too-old";
+export type NodeState = NodeStatus["state"] | "offline" | "silent";
 
 export interface NodeReport {
   node: string;

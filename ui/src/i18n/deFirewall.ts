@@ -37,7 +37,6 @@ export const deFirewall: FirewallText = {
         `Die neuesten Regeln ließen sich auf ${nodes} nicht laden. Es gelten weiter die früheren.`,
       unavailable: (nodes) =>
         `Die Regeln sind auf ${nodes} nicht geladen: Das geht nur auf einem installierten Knoten.`,
-      "too-old": (nodes) => `Das ältere Kvorum auf ${nodes} hat keine Firewall.`,
       offline: (nodes) => `Offline: ${nodes}.`,
       silent: (nodes) => `Von ${nodes} liegt keine Meldung vor.`,
     },

@@ -23,7 +23,6 @@ export const deFit = {
       "Das Storage {value} ist auf {node} nicht nutzbar. Prüfen Sie seine Einstellungen und seinen Zustand dort.",
     accelerator: "{node} kann KVM nicht nutzen. Die Probleme des Knotens nennen die Ursache.",
     processor: "Der Prozessor von {node} passt nicht zur VM. Wählen Sie einen anderen Knoten oder CPU-Typ.",
-    version: "Auf einem Knoten ist Kvorum zu alt. Aktualisieren Sie alle Knoten.",
     qemu: "QEMU auf {node} kann diese VM nicht übernehmen. Aktualisieren oder ergänzen Sie QEMU dort.",
     replica: "{node} hat kein Replikat von {value} ({key}). Replizieren Sie den Gast dorthin.",
     "not-replicated":

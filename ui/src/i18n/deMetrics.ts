@@ -21,7 +21,6 @@ export const deMetrics: MetricsText = {
     failing: "schlägt fehl",
     unknown: "noch keine Meldung",
     offline: "Knoten offline",
-    "too-old": "sendet erst nach einem Upgrade",
   },
   dropped: (count) => `${count} verworfen`,
   lastError: (error) => `Letzter Fehler: ${error}`,

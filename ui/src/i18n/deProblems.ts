@@ -140,8 +140,6 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} fällt immer wieder aus dem Cluster.|Prüfen Sie das Netzwerk von {node}, und sehen Sie im Journal nach, ob er neu startet.",
     "node-silent":
       "Knoten {node} ist online, meldet aber seine Probleme nicht.|Ist er gerade gestartet, warten Sie kurz. Sonst prüfen Sie dort „systemctl status pvedaemon pve-cluster“.",
-    "node-too-old":
-      "Auf {node} läuft Kvorum {version}, das keine Probleme meldet.|Aktualisieren Sie {node} auf Kvorum {needed} oder neuer.",
     "versions-differ":
       "Einige Knoten haben eine ältere Version als Kvorum {version}: {nodes}.|Aktualisieren Sie diese Knoten nacheinander.",
     "corosync-unreachable":
@@ -330,8 +328,6 @@ export const deProblems: Shape<typeof enProblems> = {
       "Gast {vmid} erhält auf {cards} keine Adresse, weil seine Firewall DHCP sperrt.|Erlauben Sie DHCP in den Optionen seiner Firewall.",
     "firewall-kernel":
       "Gast {vmid} läuft ungefiltert, weil der Kernel von Knoten {node} auf einer Bridge keine Verbindungen verfolgen kann.|Starten Sie {node} mit Debians Kernel, oder verschieben Sie den Gast auf einen anderen Knoten.",
-    "firewall-old-nodes":
-      "Die Firewall ist eingeschaltet, aber das ältere Kvorum auf {nodes} hat keine.|Aktualisieren Sie {nodes}. Bis dahin wird dort nichts gefiltert.",
     "ha-no-majority":
       "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":

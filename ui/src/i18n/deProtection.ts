@@ -30,7 +30,6 @@ export const deProtection: ProtectionText = {
     obstacles: {
       template: () => "Eine Vorlage läuft nie.",
       offline: (node) => `${node} antwortet nicht.`,
-      "old-node": (node) => `${node} braucht dafür ein neueres Kvorum. Aktualisieren Sie den Knoten zuerst.`,
       "no-snapshots": (storages) =>
         `Ein Replikat braucht Snapshots, und diese Storages haben keine: ${storages}. Verschieben Sie die Disks.`,
       "silent-storage": (storage) => `Das Storage ${storage} antwortet nicht.`,
@@ -85,8 +84,6 @@ export const deProtection: ProtectionText = {
         `Der Job behält keine früheren Replikate, weil auf ${node} der Platz für die doppelte Datenmenge fehlt.`,
       "large-qcow2": (disks) =>
         `Der Job behält 3 statt 24 stündliche Replikate. Nach einem Umzug kann das Löschen aus einer großen qcow2-Disk (${disks}) den Gast sekundenlang anhalten. Mit einem Thin-Pool oder ZFS passiert das nicht.`,
-      "no-history-yet": (version) =>
-        `Der Job behält keine früheren Replikate, weil einigen Knoten Kvorum ${version} fehlt. Aktualisieren Sie diese, und bearbeiten Sie dann den Job.`,
       "target-offline": (node) =>
         `Der bisherige Job kopiert nach ${node}, und dieser Knoten ist offline. Der Job bleibt bestehen.`,
       "no-majority": (node) =>
@@ -107,8 +104,6 @@ export const deProtection: ProtectionText = {
         `Jede Sicherung ist eine Vollsicherung, weil ${storage} kein lokales Verzeichnis mit einem Ordner „dump“ ist. Legen Sie für inkrementelle Sicherungen ein restic-Storage an.`,
       "full-by-right": (privilege) =>
         `Jede Sicherung ist eine Vollsicherung, weil Ihnen für ein restic-Storage das Recht ${privilege} fehlt.`,
-      "full-by-version": (version) =>
-        `Jede Sicherung ist eine Vollsicherung, weil einigen Knoten Kvorum ${version} fehlt. Aktualisieren Sie diese zuerst.`,
       "full-by-program": (nodes) =>
         `Jede Sicherung ist eine Vollsicherung, weil restic auf ${nodes} fehlt. Installieren Sie es zuerst.`,
       "full-by-name": (storage) =>

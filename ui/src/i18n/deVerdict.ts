@@ -80,7 +80,6 @@ export const deVerdict: VerdictText = {
     sleep: "schläft",
     unreachable: "der Storage antwortet nicht",
     unusable: "der Storage ist deaktiviert oder fehlt",
-    "too-old": "der Knoten braucht ein Upgrade",
     unlisted: "wird gerade geprüft",
     unreadable: "die Sicherung ist nicht lesbar",
     damaged: "beschädigt",

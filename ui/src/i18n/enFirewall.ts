@@ -28,7 +28,6 @@ export const enFirewall = {
       failed: (nodes: string) =>
         `The newest rules could not be loaded on ${nodes}. Earlier ones stay in force.`,
       unavailable: (nodes: string) => `The rules are not loaded on ${nodes}: that needs an installed node.`,
-      "too-old": (nodes: string) => `The older Kvorum on ${nodes} has no firewall.`,
       offline: (nodes: string) => `Offline: ${nodes}.`,
       silent: (nodes: string) => `There is no report from ${nodes}.`,
     },

@@ -19,7 +19,6 @@ export const enMetrics = {
     failing: "fails",
     unknown: "no report yet",
     offline: "node offline",
-    "too-old": "sends nothing before an upgrade",
   },
   dropped: (count: number) => `${count} dropped`,
   lastError: (error: string) => `Last error: ${error}`,

@@ -26,7 +26,6 @@ export const enProtection = {
     obstacles: {
       template: () => "A template never runs.",
       offline: (node: string) => `${node} does not answer.`,
-      "old-node": (node: string) => `${node} needs a newer Kvorum for this. Update it first.`,
       "no-snapshots": (storages: string) =>
         `These storages have no snapshots, which a replica needs: ${storages}. Move the disks.`,
       "silent-storage": (storage: string) => `The storage ${storage} does not answer.`,
@@ -80,8 +79,6 @@ export const enProtection = {
         `The job keeps no earlier replicas, because ${node} has no room for twice the disks' data.`,
       "large-qcow2": (disks: string) =>
         `The job keeps 3 hourly replicas instead of 24. After a move, deleting one from a large qcow2 disk (${disks}) can pause the guest for seconds. A thin pool or ZFS avoids that.`,
-      "no-history-yet": (version: string) =>
-        `The job keeps no earlier replicas, because some nodes lack Kvorum ${version}. Update them, and then edit the job.`,
       "target-offline": (node: string) =>
         `The present job copies to ${node}, which is offline. That job stays.`,
       "no-majority": (node: string) =>
@@ -101,8 +98,6 @@ export const enProtection = {
         `Each backup is a full archive, because ${storage} is no local directory with a folder “dump”. For incremental backups, add a restic storage.`,
       "full-by-right": (privilege: string) =>
         `Each backup is a full archive, because you lack the privilege ${privilege} for a restic storage.`,
-      "full-by-version": (version: string) =>
-        `Each backup is a full archive, because some nodes lack Kvorum ${version}. Update them first.`,
       "full-by-program": (nodes: string) =>
         `Each backup is a full archive, because restic is missing on ${nodes}. Install it first.`,
       "full-by-name": (storage: string) =>

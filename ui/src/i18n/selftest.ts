@@ -132,7 +132,6 @@ const DE_DETAILS: Record<string, string> = {
   unclean: "das Aufräumen läuft auf {nodes} noch; den Grund nennt dort das Systemprotokoll",
   interrupted: "der Selbsttest ist nicht bis hierher gekommen",
   offline: "der Knoten ist offline",
-  "too-old": "der Knoten braucht Kvorum {version}",
   alone: "dafür fehlt ein zweiter Knoten",
   "no-bridge": "der Knoten hat diese Bridge nicht",
   internal: "die Bridge hat auf keinem Knoten einen Port",

@@ -25,7 +25,6 @@ const en = {
   after: (name: string) => `Branches off ${name}`,
   incomplete: "Incomplete",
   unseen: (places: string) => `No answer from ${places}. Any states there are missing from this list.`,
-  tooOld: (place: string) => `Open the backups of ${place}. That node needs an update to show them here.`,
   actions: { "go-back": "Go back", clone: "Open as a clone", files: "Browse files", delete: "Delete" },
   deleteOn: (place: string) => `Delete from ${place}`,
   files: {
@@ -66,8 +65,6 @@ const de: typeof en = {
   after: (name) => `Zweigt von ${name} ab`,
   incomplete: "Unvollständig",
   unseen: (places) => `Keine Antwort von ${places}. Was dort liegt, fehlt in dieser Liste.`,
-  tooOld: (place) =>
-    `Sicherungen von ${place} öffnen. Hier erscheinen sie erst nach einem Update des Knotens.`,
   actions: {
     "go-back": "Zurücksetzen",
     clone: "Als Klon öffnen",

@@ -89,7 +89,6 @@ const LOOKS: Record<Delivery["state"], string> = {
   failing: "offline",
   unknown: "unknown",
   offline: "unknown",
-  "too-old": "unknown",
 };
 
 function States({ rows }: { rows: readonly Delivery[] }) {

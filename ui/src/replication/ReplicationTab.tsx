@@ -334,7 +334,7 @@ function JobDialog({
         ...((mode === "sync" || job?.trim) && { trim: (mode === "sync" && trim) || undefined }),
       };
       const unset = Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [key] : []));
-      // An older node may not know these options, so only a change is sent.
+      // Only a change is sent, so that the job does not store the defaults.
       const changes = {
         ...settings,
         mode: mode === oldMode ? undefined : mode,

@@ -16,7 +16,6 @@ import { Failure, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
 import { Menu, type RowAction } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
-import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
@@ -132,20 +131,7 @@ const line = (parts: Parts): string => parts.filter(Boolean).join(" · ");
 function Gaps({ unseen }: Pick<Listed, "unseen">) {
   const { t, language } = useLanguage();
   const l = useTimelineText();
-  const silent = unseen.filter(({ reason }) => reason !== "too-old");
-  return (
-    <>
-      {silent.length > 0 && <p className="kv-quiet">{l.unseen(placesText(silent, t, language))}</p>}
-      {unseen.map(
-        ({ reason, node = "", storage = "" }) =>
-          reason === "too-old" && (
-            <p key={`${node}/${storage}`}>
-              <a href={hrefOf({ view: "storage", node, storage })}>{l.tooOld(t.backup.on(storage, node))}</a>
-            </p>
-          ),
-      )}
-    </>
-  );
+  return unseen.length > 0 && <p className="kv-quiet">{l.unseen(placesText(unseen, t, language))}</p>;
 }
 
 /** What is special about an entry. `now` is in Unix seconds. */

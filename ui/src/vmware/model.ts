@@ -47,7 +47,6 @@ export function importParameters(
   return filled({
     manifest: source, // a node with 0.6 knows `source` only by this name
     storage: mainStorage,
-    // Nodes of version 0.3 know only `format`.
     format: isUniform ? formatOn(mainStorage) : "",
     "format-map": isUniform
       ? ""

@@ -48,7 +48,6 @@ from kvorum.interface import (
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Operation
 from kvorum.store.cluster_files import ClusterFiles
-from kvorum.store.node_versions import node_versions
 
 _ALLOCATE = Privilege("/access/realm", "Realm.Allocate")
 
@@ -174,8 +173,6 @@ async def _check(ctx: Context, p: RealmSettings, entry: RealmEntry, password: st
             RealmFactor.parse(p.tfa)
         except ValueError as error:
             raise ParameterError({"tfa": str(error)}) from None
-        if missing := node_versions(ctx.store).too_old_message("A realm's second factor", "0.3"):
-            ctx.warnings.append(f"{missing} Until then, the password alone is enough on these nodes.")
     if entry.type == "openid":
         require_safe(entry.options["issuer-url"])
         if p.check_connection:

@@ -44,15 +44,15 @@ class BackupState(msgspec.Struct, frozen=True):
     last_failure: float = msgspec.field(default=0.0, name="failed")
     """The time at which the guest's last backup failed, in Unix seconds, or 0 if that backup succeeded."""
     ended: float = 0.0
-    """The end of the last good backup, in Unix seconds. Kvorum 0.3 drops this field and the following."""
+    """The end of the last good backup, in Unix seconds. A record may lack this field and the following."""
     storage: str = ""
     """The storage that got the last good backup; empty for a ``dumpdir``."""
     node: str = ""
     """The node that made the last good backup."""
     disks: tuple[str, ...] | None = None
-    """The keys of the disks or mount points in the last good backup. Kvorum 0.4 drops this field."""
+    """The keys of the disks or mount points in the last good backup. ``None`` if they are unknown."""
     jobs: Mapping[str, BackupState] = {}
-    """The same for each job of the guest alone, by its id. Kvorum 0.5 drops this field."""
+    """The same for each job of the guest alone, by its id."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""

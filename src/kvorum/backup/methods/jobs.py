@@ -18,7 +18,6 @@ from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFil
 from kvorum.backup.vzdump.options import Second
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import BACKUP_PLACES, SECOND_COPIES, SETTINGS_BACKUP
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.config import GuestConfig
@@ -31,7 +30,6 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.storage import Storages
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import need_feature, node_versions
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
@@ -326,19 +324,15 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise PermissionDenied(f"only root can set '{forbidden[0]}' of a backup job")
     if (pool := settings.get("pool")) and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
-    if settings.get("settings") == "1":
-        if "dumpdir" in settings:
-            raise ParameterError({"settings": "needs 'storage'; it can't be used with 'dumpdir'"})
-        if message := node_versions(ctx.store).missing_feature_message(SETTINGS_BACKUP):
-            ctx.warnings.append(f"{message} Until then, those nodes back up only their guests.")
+    if settings.get("settings") == "1" and "dumpdir" in settings:
+        raise ParameterError({"settings": "needs 'storage'; it can't be used with 'dumpdir'"})
     if "maxfiles" in settings:
         ctx.warnings.append(MAXFILES.format(settings["maxfiles"]))
 
 
 async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None:
-    """Raise ``KvorumError`` if a job's further places can't work. Warn about nodes that don't know them."""
-    is_new = bool(settings.keys() & {"offsite-storage", "second-prune-backups"})
-    if Second.of(settings, "") is None and not is_new:
+    """Raise ``KvorumError`` if a job's further places can't work."""
+    if Second.of(settings, "") is None and not settings.keys() & {"offsite-storage", "second-prune-backups"}:
         return
     from kvorum.backup.places import choice
 
@@ -347,10 +341,6 @@ async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None
     merged, config, store = await _defaults(ctx) | dict(settings), ctx.service(Storages).config(), ctx.store
     choice.check(config, store.membership.nodes, merged)
     first = config.get(str(merged["storage"]))
-    if is_new or ("second-node" in settings and not choice.has_files(first)):
-        await need_feature(store, BACKUP_PLACES)
-    if message := node_versions(store).missing_feature_message(SECOND_COPIES):
-        ctx.warnings.append(f"{message} Until then, those nodes make only the first copy.")
     (job,) = GUARDS.parse("").with_section("vzdump", "new", settings).sections
     if _guests(ctx, job).intersection(containers(store.guests())):
         for key in sorted(settings.keys() & {"second-storage", "offsite-storage"}):

@@ -16,7 +16,6 @@ from kvorum.backup.methods.options import CHOOSE_GUESTS, Vmids, format_value
 from kvorum.backup.snapshot_jobs import JOB_TYPE, RULES_KEY, retention, snapshot_jobs
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import SNAPSHOT_JOBS
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry, owners
@@ -41,7 +40,6 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.storage import prune
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import need_feature
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
@@ -156,7 +154,6 @@ async def add_job(ctx: Context, p: JobSettings) -> None:
 
     It needs one of 'vmid', 'pool' and 'all'. It takes over the snapshots of an earlier job with its name.
     """
-    await need_feature(ctx.store, SNAPSHOT_JOBS)
     settings = _DEFAULTS | p.settings()
     _check_guests(ctx, p.id, settings, {})
 

@@ -30,7 +30,6 @@ from kvorum.backup.vzdump.options import BackupOptions, Second
 from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
 from kvorum.core.errors import KvorumError, Unreachable
-from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -184,7 +183,7 @@ class Twins:
         events = [
             self.changed.watch, self._storages.volumes.backups_changed.watch, store.watch_membership,
             store.on_files(scheduler.FILE, "storage.cfg"),
-            *map(store.on_published, (statistics.KEY, NODE_RECORD_KEY)),
+            store.on_published(statistics.KEY),
         ]  # fmt: skip
         async with running(Reconciler("second copies", self._catch_up, on=events, pause_s=0.5)):
             yield
@@ -366,8 +365,7 @@ class Twins:
             if each.debt.vmid in errors:
                 self._fail([each], errors[each.debt.vmid])
         if place.node not in ready_nodes(self._store):
-            state = "has been updated" if self._store.membership.is_online(place.node) else "is back"
-            log.line(f"the second copy follows when {place.node} {state}")
+            log.line(f"the second copy follows when {place.node} is back")
             for each in debts:
                 each.due, each.error = 0.0, ""
             return

@@ -14,7 +14,6 @@ from kvorum.backup.places.model import Copy, Place, copies_of
 from kvorum.backup.places.retention import Side
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import BACKUP_PLACES, SECOND_COPIES
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.interface import Peers, TaskLog
@@ -24,13 +23,11 @@ from kvorum.storage.identities import ORIGINAL
 from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 
 def ready_nodes(store: Store) -> set[str]:
     """Returns the nodes that can take, list and remove copies now."""
-    versions = node_versions(store)
-    return {store.node, *(node for node in store.membership.online if versions.has(node, SECOND_COPIES))}
+    return {store.node, *store.membership.online}
 
 
 class Pruner:
@@ -61,9 +58,7 @@ class Pruner:
         entry = self._storages.config().get(place.storage)
         if place.node == self._store.node:
             await reclaim(self._storages.get(place.storage), log.line)
-        elif issubclass(entry.kind, BackupStorage) and node_versions(self._store).has(
-            place.node, BACKUP_PLACES
-        ):
+        elif issubclass(entry.kind, BackupStorage):
             await self._call(place, "POST", {"storage": place.storage}, "/reclaim")
 
     async def prune_guest(

@@ -28,7 +28,7 @@ from kvorum.blocks import storage_daemon
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, check_node
+from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.interface import Context, Peers, on_behalf_of
@@ -136,14 +136,9 @@ class RemoteArchives:
             message = f"node '{node}', which has the backup, is offline; start it, or use another backup"
             raise BackupError(message).because(ErrorCode.NODE_UNREACHABLE, node=node)
         request = {"archive": options.archive, **on_behalf_of(ctx.identity)}
-        try:
-            answer = await self._peers.call(
-                node, "GET", PATH.format(node=node), {**request, "vmid": options.vmid}, timeout=_ANSWER_S
-            )
-        except NotImplementedHere:
-            raise BackupError(
-                f"node '{node}' needs Kvorum 0.4 to send a backup; upgrade it, or restore the backup there"
-            ) from None
+        answer = await self._peers.call(
+            node, "GET", PATH.format(node=node), {**request, "vmid": options.vmid}, timeout=_ANSWER_S
+        )
         examined = msgspec.convert(answer, Examined, strict=False)
         return RemoteArchive(node, options.archive, examined, request, self._peers, self._folder)
 

@@ -10,7 +10,7 @@ from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.human import moment, size
 
 Json = Mapping[str, Any]
-_UNSEEN = {"offline": "is offline", "silent": "does not answer", "too-old": "needs a newer Kvorum"}
+_UNSEEN = {"offline": "is offline", "silent": "does not answer"}
 _NOTES_WIDTH = 60
 
 

@@ -38,7 +38,6 @@ from kvorum.interface import (
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.doubts import shared_with
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 _WAIT_S = 30.0
 _log = logging.getLogger(__name__)
@@ -229,11 +228,4 @@ def _notes(store: Store) -> list[str]:
             "this node never got the cluster's configuration, so it begins a new one. If the offline nodes "
             "come back, neither side takes the other's files, and one side stays read-only"
         ]
-    versions = node_versions(store)
-    return [
-        f"{entry.node} last had Kvorum {entry.advertised.version or 'of an unknown version'}. If it comes "
-        f"back with a version before 0.4, it gets this configuration without setting its "
-        "own files aside; 'pvecm config history' there shows them for up to seven days"
-        for entry in versions.nodes
-        if not entry.online and entry.node in versions.too_old("0.4")
-    ]
+    return []

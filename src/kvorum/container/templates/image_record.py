@@ -42,7 +42,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     ports: tuple[str, ...] = ()
     """The ports that the image declares, such as 80/tcp."""
     program: str | None = None
-    """The image's ``Entrypoint`` without its ``Cmd``. Version 0.5 did not record it."""
+    """The image's ``Entrypoint`` without its ``Cmd``. ``None`` if the record lacks it."""
 
     @property
     def label(self) -> str:

@@ -190,7 +190,7 @@ async def remove_set(call: Call, p: RemovedSet) -> None:
         await _remove_section(call, Part.IPSET, p.name, force=True)
         return
     # Terraform changes a set by emptying, removing and creating it. A refusal would leave the set empty,
-    # and a DROP rule without its set blocks everything, also on a node with 0.4.
+    # and a DROP rule without its set blocks everything.
     users: list[str] = []
 
     def keep_if_used(edit: Edit) -> None:

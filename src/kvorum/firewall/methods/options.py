@@ -8,7 +8,6 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.features import FILTER_NODES
 from kvorum.core.plain_text import stripped
 from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored, vnets
 from kvorum.firewall.changes import refuse_enabling_errors
@@ -22,7 +21,6 @@ from kvorum.interface.result_schema import TROUBLE
 from kvorum.network.vnets.stored import applied
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
-from kvorum.store.node_versions import check_peers, need_feature, node_versions
 
 _Policy = Literal["ACCEPT", "REJECT", "DROP"]
 
@@ -48,7 +46,7 @@ class ClusterChanges(_Policies):
     enable: int | None = Field(
         None,
         ge=0,
-        description="Switch the whole firewall on. This also confirms rules from an older release.",
+        description="Switch the whole firewall on. This also confirms rules that wait for a confirmation.",
     )
     policy_forward: Literal["ACCEPT", "DROP"] | None = Field(
         None, description="For routed packets without a rule; default ACCEPT."
@@ -152,17 +150,13 @@ def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
 @at([CLUSTER], "PUT", "/options")
 async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
     """Set the firewall's options of the cluster."""
-    if p.filter_nodes is False:
-        await need_feature(call.ctx.store, FILTER_NODES)
     if not p.enable:
         await _set(call, p, lambda edit: _refuse_nodes_errors(edit, call))
         return
-    check_peers(call.ctx.store, "The firewall")
-    versions = node_versions(call.ctx.store)
 
     def arm(edit: Edit) -> None:
         if p.only_guest is not None:
-            one_guest.spare_others(edit, call.target, p.only_guest, versions)
+            one_guest.spare_others(edit, call.target, p.only_guest)
         refuse_enabling_errors(edit, call.target)
         _refuse_nodes_errors(edit, call)
         edit.update(stored.CONSENT_FILE, stored.GIVEN)

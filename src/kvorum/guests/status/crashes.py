@@ -107,7 +107,7 @@ class Crash(msgspec.Struct, frozen=True):
     number: int = 0
     """The signal or the exit status."""
     with_node: bool = False
-    """Whether the guest's node has failed. The page of 0.5 would fail on a new ``cause``."""
+    """Whether the guest's node has failed."""
 
     @classmethod
     def of(cls, message: str, status: int | None) -> Crash:

@@ -71,15 +71,15 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = msgspec.field(default="", name="trouble")
     """What is wrong with the guest and what to do; empty if nothing is."""
     guestmem: int = 0
-    """The memory in use as the guest reports it; 0 if it does not. Nodes of version 0.3 don't send it."""
+    """The memory in use as the guest reports it; 0 if it does not."""
     freemem: int = 0
     """The free memory as the guest reports it. It counts only with ``guestmem``."""
     type: ApiName = GuestType.VM.api
-    """``GuestType.api``. Nodes of version 0.3 don't send it."""
+    """``GuestType.api``."""
     swap: int = 0
     maxswap: int = 0
     crashed: int = 0
-    """When a stopped guest has crashed, in Unix seconds; 0 if it has not. Nodes of 0.3 don't send it."""
+    """When a stopped guest has crashed, in Unix seconds; 0 if it has not."""
 
     @property
     def shown_mem(self) -> int:
@@ -87,9 +87,6 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
         return self.guestmem or self.mem
 
 
-_DEFAULTS = {
-    field.encode_name: field.default for field in msgspec.structs.fields(GuestRecord) if not field.required
-}
 _decoder = msgspec.msgpack.Decoder(list[GuestRecord])
 
 
@@ -110,27 +107,24 @@ def read_records(store: Store, only: str = "", key: str = KEY) -> Mapping[str, l
     return result
 
 
-def encode_records(records: Sequence[GuestRecord], *, compressed: bool) -> bytes:
+def encode_records(records: Sequence[GuestRecord]) -> bytes:
     """Encode records so that they fit into the store's size limit for a published value.
 
     If the plain encoding is too large, these steps are taken until the records fit:
 
-    1. If ``compressed`` is set, compress the records. Otherwise omit the fields with default values.
+    1. Compress the records.
     2. Drop the tags, and shorten long names and ``problem`` texts.
     3. Drop guests from the end of the list, so that the others can still be published.
-
-    Set ``compressed`` only if all nodes can read compressed records.
     """
-    encode = _compressed if compressed else _sparse
     data = msgspec.msgpack.encode(records)
     if len(data) > VALUE_BYTES:
-        data = encode(records)
+        data = _compressed(records)
     if len(data) > VALUE_BYTES:
         records = [_shortened(record) for record in records]
-        data = encode(records)
+        data = _compressed(records)
     while len(data) > VALUE_BYTES:
         records = records[: int(0.95 * len(records) * VALUE_BYTES / len(data))]
-        data = encode(records)
+        data = _compressed(records)
     return data
 
 
@@ -146,20 +140,6 @@ def decode_records(data: bytes) -> list[GuestRecord]:
         return _decoder.decode(data)
     except msgspec.MsgspecError as error:
         raise ValueError(str(error)) from None
-
-
-def _sparse(records: Sequence[GuestRecord]) -> bytes:
-    """Encode records without the fields that have default values."""
-    return msgspec.msgpack.encode(
-        [
-            {
-                key: value
-                for key, value in msgspec.to_builtins(record).items()
-                if value != _DEFAULTS.get(key, ...)
-            }
-            for record in records
-        ]
-    )
 
 
 def _compressed(records: Sequence[GuestRecord]) -> bytes:

@@ -1,8 +1,4 @@
-"""Defines the setting that chooses the addresses and names of a guest's devices. Does no I/O.
-
-The key begins with ``machine.`` on purpose. Kvorum 0.3 ignores an unknown key, and would start the guest with
-other hardware. But it takes this line for a damaged ``machine`` setting, and refuses the start.
-"""
+"""Defines the setting that chooses the addresses and names of a guest's devices. Does no I/O."""
 
 from __future__ import annotations
 

@@ -11,13 +11,11 @@ from functools import lru_cache
 from kvorum.cluster.keys.heartbeat_key import KEY, KEY_BYTES, stored_key
 from kvorum.core import property_string
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.core.features import PATIENT_TIMING
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.ha.fencing.timing import Timing
 from kvorum.store import Expect, Membership, Store, Write
-from kvorum.store.node_versions import node_versions
 from kvorum.store.options import cluster_option
 
 
@@ -82,14 +80,8 @@ def chosen_timing(store: Store) -> str:
 
 
 def is_patient(store: Store) -> bool:
-    """Returns whether the patient timing is chosen, and all nodes know it."""
-    return chosen_timing(store) == "patient" and node_versions(store).all_have(PATIENT_TIMING)
-
-
-def patience_obstacle(store: Store) -> str:
-    """Returns why the nodes don't use the patient timing although it is chosen, or ""."""
-    is_chosen = chosen_timing(store) == "patient"
-    return node_versions(store).missing_feature_message(PATIENT_TIMING) if is_chosen else ""
+    """Returns whether the patient timing is chosen."""
+    return chosen_timing(store) == "patient"
 
 
 def lease_timing(store: Store) -> Timing:

@@ -15,7 +15,6 @@ from kvorum.ha.daemons import records
 from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
 from kvorum.ha.status.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
-from kvorum.store.node_versions import old_manager_message
 
 DETOUR = "Some heartbeats of HA arrive only through Corosync, and not on UDP port 5414."
 PATIENT = "Its lease is longer for 'ha: timing=patient'."
@@ -72,9 +71,7 @@ class OwnRecord:
         extension_s = wanted.extension_s if wanted is not None else 0.0
         if stored == wanted and (self.acknowledged_s, self.extension_s) == (wanted_s, extension_s):
             return False
-        if stored is not None and wanted_s < stored.watchdog_s and not may_shorten:
-            return False
-        return wanted is None or not old_manager_message(self._store)
+        return stored is None or wanted_s >= stored.watchdog_s or may_shorten
 
     async def update(self, wanted: LateReset | None) -> None:
         """Write or delete the record. Raises ``KvorumError``."""

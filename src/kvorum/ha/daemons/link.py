@@ -76,7 +76,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     has_waiver: bool = False
     """Whether the watchdog is disarmed, and the store has acknowledged a waiver (``Agent.has_waiver``)."""
     is_protected: bool = False
-    """Whether the node has a lease and an armed watchdog. An LRM of Kvorum 0.4 leaves this out.
+    """Whether the node has a lease and an armed watchdog.
 
     After each change of HA's files, even such a node gets a denial until the store has confirmed the change.
     """
@@ -153,7 +153,7 @@ def client(store: Store, path: Path, serve: Callable[[Link], Awaitable[None]]) -
             async with connected(path) as link:
                 await serve(link)
         except OSError as error:
-            # With resources, don't rely on the LRM's event: it needs a working store, and 0.4 sends none.
+            # With resources, don't rely on the LRM's event: it needs a working store.
             if isinstance(error, FileNotFoundError) and not ((file := store.read(RESOURCES)) and file.data):
                 return None
         return RECONNECT_S

@@ -29,8 +29,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from kvorum.cluster.keys.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -67,7 +65,6 @@ from kvorum.ha.settings.changes import parse_record
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status.reports import LISTENING, LateReset, WatchdogReport
 from kvorum.store import Expect, Store
-from kvorum.store.node_versions import old_manager_message
 from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
@@ -453,15 +450,10 @@ class Lrm:
             self._run_in_background("waiver", self._update_waiver)
 
     def _leavers(self) -> list[str]:
-        """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them.
-
-        Beside an HA manager that ignores waivers, the watchdog must stay armed, so the list is empty.
-        """
+        """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them."""
         if self._is_ending:
-            leavers = [self._store.node]
-        else:
-            leavers = self._liveness.endangered_by(self._clock()) if self._liveness is not None else []
-        return [] if leavers and old_manager_message(self._store) else leavers
+            return [self._store.node]
+        return self._liveness.endangered_by(self._clock()) if self._liveness is not None else []
 
     def _waiver_step(self) -> departure.Step | None:
         is_armed = bool(self._guard.armed)
@@ -497,13 +489,6 @@ class Lrm:
             wanted = LateReset(reset_s, " ".join(filter(None, reasons)), extension_s)
         if self._late_reset.needs_update(wanted, may_shorten=bool(guard.armed) or self._released):
             self._run_in_background("reset time", lambda: self._late_reset.update(wanted))
-
-    def _watchdog_report(self) -> WatchdogReport:
-        guard, report = self._guard, self._guard.report()
-        waits = not guard.armed and guard.late_reason and guard.reset_s > self._late_reset.acknowledged_s
-        if waits and (obstacle := old_manager_message(self._store)):
-            return replace(report, problem=f"{guard.late_reason} {obstacle}")
-        return report
 
     def _choose_times(self, liveness: Liveness) -> None:
         """Choose between the usual and the short timeouts for the lease and the watchdog.
@@ -544,7 +529,7 @@ class Lrm:
         )
         ready = may_act and is_protected
         until = liveness.lease.until if ready and liveness is not None else 0.0
-        watchdog = self._watchdog_report()
+        watchdog = self._guard.report()
         reason = "" if ready else self._refusal(watchdog)
         has_waiver = self._waiver.acknowledged and not self._guard.armed
         grant = Grant(

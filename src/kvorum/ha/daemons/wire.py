@@ -59,11 +59,7 @@ def packed(beat: Beat) -> WireBeat:
         beat.ballot,
         beat.idle,
         beat.fenced,
-        {
-            node: round(report.reset_in_s, 3)
-            for node, report in beat.reports.items()
-            if report.reset_in_s is not None
-        },
+        {node: round(report.reset_in_s, 3) for node, report in beat.reports.items()},
         int(beat.going),
         {node: (incarnation.boot, incarnation.start) for node, incarnation in beat.spares.items()},
         beat.misses_datagrams,
@@ -77,7 +73,7 @@ def unpacked(beat: WireBeat) -> Beat:
         Incarnation(*beat.incarnation),
         beat.number,
         {node: (Incarnation(boot, start), number) for node, (boot, start, number) in beat.echoes.items()},
-        {node: Report(*report, beat.reset_in_s.get(node)) for node, report in beat.reports.items()},
+        {node: Report(*report, beat.reset_in_s[node]) for node, report in beat.reports.items()},
         beat.ballot,
         beat.idle,
         beat.fenced,
@@ -96,5 +92,5 @@ def decode(data: bytes) -> Beat | None:
     """Decode a heartbeat. Returns ``None`` if the data is invalid."""
     try:
         return unpacked(msgspec.msgpack.decode(data, type=WireBeat))
-    except (msgspec.MsgspecError, TypeError):
+    except (msgspec.MsgspecError, TypeError, KeyError):
         return None

@@ -146,9 +146,7 @@ class Judge:
             pair for pair in self._reports(node, members, now).items() if pair[1].record == record_version
         ]
         default_wait = self._timing.wait_for(reset_s)
-        remaining = max(
-            (_seconds_until_reset(report, default_wait) for _, report in reports), default=default_wait
-        )
+        remaining = max((report.reset_in_s for _, report in reports), default=default_wait)
         if reset_s > self._timing.watchdog:
             remaining = max([remaining, *(default_wait - report.echo_age_s for _, report in reports)])
         confirmed = [member for member, _ in reports]
@@ -176,11 +174,6 @@ class Judge:
                     report.echo_age_s + elapsed,
                     report.record,
                     report.idle,
-                    None if report.reset_in_s is None else report.reset_in_s - elapsed,
+                    report.reset_in_s - elapsed,
                 )
         return reports
-
-
-def _seconds_until_reset(report: Report, default_wait: float) -> float:
-    """Returns the seconds until the lost node is certain to be reset, according to one member's report."""
-    return default_wait - report.echo_age_s if report.reset_in_s is None else report.reset_in_s

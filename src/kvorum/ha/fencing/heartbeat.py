@@ -46,13 +46,10 @@ class Report(NamedTuple):
     The HA manager writes this record into the store to fence the peer. While the reporting node knows of the
     record, it does not confirm new heartbeats from the peer.
     """
-    idle: float = 0.0
+    idle: float
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
-    reset_in_s: float | None = None
-    """Seconds within which the peer's watchdog resets the peer, unless more heartbeats are confirmed.
-
-    ``None`` if the reporting node runs an earlier version of Kvorum.
-    """
+    reset_in_s: float
+    """Seconds within which the peer's watchdog resets the peer, unless more heartbeats are confirmed."""
 
 
 class Going(IntEnum):
@@ -81,7 +78,7 @@ class Beat(NamedTuple):
     """The sum of the sender's lease time, watchdog timeout and safety margin (``Timing.fenced``).
 
     If no later heartbeat renews the sender's lease, the sender is reset within this many seconds. The value
-    is 0 if the sender runs an earlier version of Kvorum, which always uses the default timeouts.
+    0 stands for the default timeouts.
     """
     going: Going = Going.STAYS
     spares: Mapping[str, Incarnation] = MappingProxyType({})

@@ -33,7 +33,7 @@ class Record(NamedTuple):
 
     version: int
     boot: int
-    """The lost node's boot number, as last known to the CRM. Only earlier versions of Kvorum read it."""
+    """The lost node's boot number, as last known to the CRM. The record's format requires it."""
 
 
 class Owner(NamedTuple):

@@ -43,7 +43,6 @@ from kvorum.store import (
     Store,
     edit_files,
 )
-from kvorum.store.node_versions import check_peers
 
 _PATH = "/kvorum/cluster/ha/fence-devices"
 _SETTINGS = ("node", "agent", "options", "level", "timeout", "required", "comment")
@@ -186,14 +185,11 @@ async def set_device(ctx: Context, p: Device) -> None:
 
 
 async def _check_device(store: Store, p: Device) -> None:
-    """Refuse an agent that is no power switch, and settings that a node of the cluster would not follow."""
+    """Refuse an agent that is no power switch, and options that can't be parsed."""
     try:
         options = split_options(p.options or "")
     except ValueError as error:
         raise KvorumError(f"{p.device}: options: {error}") from None
-    has_comma = any("," in value for key, value in options.items() if not is_secret(key))
-    if p.timeout or p.required or has_comma:
-        check_peers(store, "This setting of a fence device")
     if p.agent is not None and AGENT_NAME.fullmatch(p.agent):
         # An agent may be installed later. The list of problems names it until then.
         with contextlib.suppress(MissingAgent):

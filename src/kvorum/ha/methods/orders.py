@@ -20,7 +20,6 @@ from kvorum.ha.requests.moves import ask_to_move
 from kvorum.ha.settings.changes import queue_order, read, require_armed
 from kvorum.ha.status.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
-from kvorum.store.node_versions import check_peers
 
 _PATH = "/cluster/ha/resources/{sid}"
 
@@ -158,7 +157,6 @@ async def arm(ctx: Context, p: NoParameters) -> None:
     """Arm HA again after it was disarmed, so that it recovers the guests of failed nodes. Refused while a
     node is being renamed.
     """
-    check_peers(ctx.store, "High availability")
     require_daemons(ctx.store)
     if (rename := running_rename(ctx.store)) is not None:
         raise Conflict(

@@ -42,7 +42,6 @@ from kvorum.ha.status.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Store
-from kvorum.store.node_versions import check_peers
 
 _PATH = "/cluster/ha/resources/{sid}"
 _DISABLE_S = 10.0
@@ -158,7 +157,6 @@ async def create(ctx: Context, p: Create) -> Added | None:
     type, _, id = sid.partition(":")
     if p.type not in (None, type):
         raise ParameterError({"type": f"'{sid}' is not a resource of type '{p.type}'"})
-    check_peers(store, "High availability")
     check_guests(store, [sid], "sid")
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]

@@ -15,7 +15,7 @@ from kvorum.core import property_string
 from kvorum.guests.registry import owners
 from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, waivers
-from kvorum.ha.daemons.cluster import is_patient, patience_obstacle
+from kvorum.ha.daemons.cluster import is_patient
 from kvorum.ha.manager import status_file
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_in
@@ -34,7 +34,6 @@ from kvorum.replication.records import failover
 from kvorum.replication.records.freshness import NO_RUNS
 from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
-from kvorum.store.node_versions import old_manager_message
 from kvorum.store.options import cluster_option
 
 _IN_STATUS = (Kind.IMMOVABLE, Kind.NEGLECTED, Kind.MAJORITY)
@@ -75,7 +74,6 @@ async def current(ctx: Context, p: StatusQuestion) -> list[StatusRow]:
             waivers=waivers.read(store, store.membership.nodes),
             closers=closing.cluster_closers(store),
             is_patient=is_patient(store),
-            patience_obstacle=patience_obstacle(store),
             quorum_reason=store.membership.reason,
             gaps=[gap for gap in Gaps(store, ctx.service(Prospects)).find() if gap.kind in _IN_STATUS],
         )
@@ -170,9 +168,6 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     }
     remarks = prospects.remarks(situation, targets)
 
-    # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
-    gives_notice = frozenset() if old_manager_message(ctx.store) else situation.lrms
-
     def fates(guests: tuple[Fate, ...]) -> list[GuestFate]:
         return [_fate(guest, prospects, remarks.get(situation.sid(guest.vmid), [])) for guest in guests]
 
@@ -186,7 +181,8 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
             online=ctx.store.membership.is_online(loss.node),
             stopped=fates(loss.stopped),
             resets=[NodeReset(node=reset.node, guests=list(reset.guests)) for reset in loss.resets],
-            shutdown_resets=bool(loss.resets) and loss.node not in gives_notice,
+            # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
+            shutdown_resets=bool(loss.resets) and loss.node not in situation.lrms,
         )
         for loss in losses
     ]

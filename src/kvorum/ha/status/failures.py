@@ -56,7 +56,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     lasts: bool = False
     """Whether the lost node has not returned yet."""
     cause: Cause | None = None
-    """For ``HA``: the sentence as a code with values. Entries of Kvorum 0.3 lack it."""
+    """For ``HA``: the sentence as a code with values. A stored entry may lack it."""
 
     def sentence(self, containers: Collection[int]) -> str:
         """Returns the entry in English."""

@@ -144,8 +144,6 @@ class Facts:
     closers: Sequence[str] = ()
     """The nodes whose task is shutting the whole cluster down."""
     is_patient: bool = False
-    patience_obstacle: str = ""
-    """Why the nodes don't use the patient timing although it is chosen."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -224,8 +222,6 @@ def _fencing(facts: Facts) -> Row:
         row["resource_mode"] = "freeze" if disarm.freeze else "ignore"
     if facts.is_patient:
         row["kvorum-patience"] = round(Timing().patience)
-    if facts.patience_obstacle:
-        row["kvorum-trouble"] = f"HA uses its usual timing. {facts.patience_obstacle}"
     return row
 
 

@@ -19,7 +19,6 @@ from kvorum.metrics.collector import Collector
 from kvorum.metrics.configuration import FILE, KEYS, SECRET_FILES, SECRETS, Server
 from kvorum.metrics.transport import DeliveryError, Transport
 from kvorum.store import Edit, edit_files
-from kvorum.store.node_versions import node_versions
 
 _AUDIT, _MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
 _PATH = "/cluster/metrics/server"
@@ -125,7 +124,7 @@ class StatusRow(TypedDict):
 
     id: str
     node: str
-    state: Literal["ok", "unconfirmed", "failing", "unknown", "offline", "too-old"]
+    state: Literal["ok", "unconfirmed", "failing", "unknown", "offline"]
     """``unconfirmed`` means that UDP packets were sent, and that no refusal came back."""
     sent: NotRequired[int]
     """The number of readings since the server was changed or the node's pvedaemon started."""
@@ -141,7 +140,6 @@ async def server_status(ctx: Context, p: NoParameters) -> list[StatusRow]:
     """List for each enabled metric server and each node whether the figures arrive, and the last error."""
     store, rows = ctx.store, []
     published = {node: states.decode(data) for node, data in store.published(states.KEY).items()}
-    too_old = _old_nodes(ctx)
     for id, section in sorted(configuration.entries(_file(Edit(store))).items()):
         for node in (
             () if configuration.is_disabled(section) else sorted({store.node, *store.membership.nodes})
@@ -149,8 +147,6 @@ async def server_status(ctx: Context, p: NoParameters) -> list[StatusRow]:
             row, state = StatusRow(id=id, node=node, state="unknown"), published.get(node, {}).get(id)
             if node != store.node and not store.membership.is_online(node):
                 row["state"] = "offline"
-            elif node in too_old:
-                row["state"] = "too-old"
             elif state is not None and (state.sent or state.dropped):
                 row["state"] = "failing" if state.failures else "unconfirmed" if _is_udp(section) else "ok"
                 row["sent"], row["dropped"] = state.sent, state.dropped
@@ -233,10 +229,3 @@ async def _test_and_save(ctx: Context, change: Callable[[Edit], Server | None]) 
             "Check on the server that the figures arrive."
         )
         ctx.warnings.append(CodedWarning(text, ErrorCode.METRIC_SERVER_UNTESTED.cause(host=server.host)))
-    if server is not None and (old := _old_nodes(ctx)):
-        ctx.warnings.append(f"No figures come from {', '.join(old)} before an upgrade to Kvorum 0.3.")
-
-
-def _old_nodes(ctx: Context) -> list[str]:
-    """Returns the nodes that are known to run a version without metric servers."""
-    return node_versions(ctx.store).too_old("0.3", only_known=True)

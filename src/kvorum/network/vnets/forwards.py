@@ -31,8 +31,6 @@ _RESERVED = (
     ("udp", 67, 68, "DHCP"),
     ("udp", 5405, 5414, "Corosync and the cluster's store"),
 )
-_ONCE_RESERVED = range(32768, 61000)
-"""The TCP ports that a node with Kvorum 0.5 does not forward."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,11 +58,6 @@ class Forward:
     def label(self) -> str:
         """Names the ports in messages, as in ``TCP port 80``."""
         return label(self.protocol, self.ports)
-
-    @property
-    def is_new_kind(self) -> bool:
-        """Whether a node with Kvorum 0.5 would ignore the forward."""
-        return self.count > 1 or (self.protocol == "tcp" and self.port in _ONCE_RESERVED)
 
     def meets(self, protocol: str, ports: range) -> bool:
         """Returns whether the forward has one of these ports."""

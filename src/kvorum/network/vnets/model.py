@@ -170,12 +170,6 @@ def build(entries: Entries, version: int = 0) -> Networks:
     return Networks(vnets, tuple(errors), tuple(map(visible, notes)), version)
 
 
-def has_small_mtu(entries: Entries) -> bool:
-    """Returns whether a zone's MTU is one that Kvorum 0.5 refuses."""
-    mtus = (options.get("mtu", "") for options in entries[Kind.ZONE].values())
-    return any(text.isdecimal() and int(text[:10]) < values.IPV6_MTU for text in mtus)
-
-
 def refusal_of(type: str, options: Options) -> str:
     """Says what Kvorum lacks for a zone, or returns ""."""
     if type in OTHER_ZONES:

@@ -18,7 +18,7 @@ MAC = "[0-9a-fA-F]{2}(?::[0-9a-fA-F]{2}){5}"
 MIN_MTU, MAX_MTU = 576, 65000
 """DHCP needs 576 bytes (RFC 2131)."""
 IPV6_MTU = 1280
-"""IPv6 needs this many bytes (RFC 8200). Kvorum 0.5 knows no smaller networks."""
+"""IPv6 needs this many bytes (RFC 8200)."""
 PORTS = "[0-9]{1,5}(?:-[0-9]{1,5})?"
 MAX_ENTRIES = 100
 """How many addresses a list may have."""

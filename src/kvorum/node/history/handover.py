@@ -16,7 +16,6 @@ from kvorum.interface import Peers
 from kvorum.node.history.recorder import Recorder
 from kvorum.storage import identities
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -37,7 +36,7 @@ class Handover:
         store, recorder = self._store, self._recorder
         if not recorder.departed():
             return None
-        # A guest's move and a node's upgrade both change a file of that node.
+        # A guest's move changes a file of its new node.
         events = [recorder.departures.watch, store.watch_membership, store.on_files("nodes/")]
         await until(lambda: not recorder.departed() or bool(self._due()), on=events)
         return 0.0 if await self.send() else RETRY_S
@@ -47,7 +46,7 @@ class Handover:
         store = self._store
         if not store.membership.quorate:
             return {}
-        ready = {None, *store.membership.online} - {store.node, *node_versions(store).too_old("0.5")}
+        ready = {None, *store.membership.online} - {store.node}
         nodes = owners(store.guests())
         return {vmid: node for vmid in self._recorder.departed() if (node := nodes.get(int(vmid))) in ready}
 

@@ -9,8 +9,6 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
-from kvorum.core import property_string
-from kvorum.core.features import PATIENT_TIMING
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import (
     Context,
@@ -27,7 +25,6 @@ from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
 from kvorum.store import edit_file
-from kvorum.store.node_versions import check_peers, need_feature
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,10 +177,6 @@ async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
-    if p.ha and property_string.parse(p.ha).get("timing") == "patient":
-        await need_feature(ctx.store, PATIENT_TIMING)
-    if p.templates:
-        check_peers(ctx.store, "A container")
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     change = option_edit(changes, p.delete, p.description)
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

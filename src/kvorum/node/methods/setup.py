@@ -28,7 +28,6 @@ from kvorum.node.setup.storage import Choice, Level, choose, placement
 from kvorum.node.setup.survey import Survey
 from kvorum.node.updates.service import Updates
 from kvorum.storage import StorageConfig, Storages
-from kvorum.store.node_versions import node_versions
 
 _PATH = "/kvorum/nodes/{node}/setup"
 
@@ -109,12 +108,7 @@ async def make_storage(ctx: Context, p: FirstStorage) -> Work:
         await _idle_disks(ctx, p, choice)
         await _make_pool(ctx, p, choice, pool, disks, log)
         options = {"sparse": "1"} if pool.type == "zfspool" else {}
-        if node_versions(ctx.store).too_old():
-            log.warn(
-                f"trims don't reach the storage; after all nodes' upgrade, run 'pvesm set {name} --discard 1'"
-            )
-        else:
-            options["discard"] = "1"
+        options["discard"] = "1"
         await storages.change(
             lambda old: _with_storage(old, name, p.node, pool, options), who=ctx.identity.name
         )

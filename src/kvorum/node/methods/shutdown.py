@@ -28,7 +28,6 @@ from kvorum.node.cluster_shutdown import OFF_PATH, STEP_PATH, ClusterShutdown, S
 from kvorum.node.methods.models import NodePath
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 
 _BY_HAND = "Run 'shutdown -h now' on each node instead."
@@ -69,8 +68,6 @@ async def shut_cluster_down(ctx: Context, p: Shutdown) -> Work:
         ctx.require(f"/nodes/{node}", "Sys.PowerMgmt")
     if not store.membership.quorate:
         raise NoQuorum(f"The cluster has no quorum, so this node can't shut the others down. {_BY_HAND}")
-    if message := node_versions(store).too_old_message("An orderly shutdown of several nodes"):
-        raise KvorumError(f"{message} Until then, disarm HA and shut down each node by itself.")
     shutdown = ClusterShutdown(store, ctx.service(Peers), ctx.identity.name, p.timeout)
     return Work("clustershutdown", "", shutdown.run)
 

@@ -22,7 +22,6 @@ from kvorum.cluster.quorum import Shape
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.core.features import SLEEP
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.ha.closing import Closing
@@ -38,7 +37,6 @@ from kvorum.replication.records.config import jobs_to_here
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import Edit, absences, edit_files
 from kvorum.store.absences import LATE_S, Absence, Kind
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.schedule import next_run
 
@@ -324,9 +322,9 @@ class OwnAbsence:
 
     async def _others_work(self) -> str:
         """Each node knows best what it has yet to send, and no clocks have to be compared."""
-        store, versions = self._store, node_versions(self._store)
+        store = self._store
         for node in store.membership.online:
-            if node != store.node and versions.has(node, SLEEP):
+            if node != store.node:
                 try:
                     path = WORK_PATH.format(node=node)
                     if work := await self._peers.call(node, "GET", path, {"target": store.node}):

@@ -31,8 +31,6 @@ class Facts:
     sync_jobs: Sequence[str] = ()
     """The synchronous jobs whose target is the node."""
     lost: Sequence[str] = ()
-    too_old: str = ""
-    """A sentence about the nodes whose release knows no sleep."""
     has_ha: bool = False
 
 
@@ -54,8 +52,6 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
     if len(facts.voters.nodes) < 2:
         yield finding("single-node", f"{node} is the only node, so it has no copies to take. Shut it down.")
         return
-    if facts.too_old:
-        yield finding("too-old", facts.too_old)
     if facts.running:
         message = f"{node} still runs {facts.running}. Move its guests to another node, or shut them down."
         yield finding("guests-run", message, guests=facts.running)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from kvorum.cluster.quorum import Shape
-from kvorum.core.features import SLEEP
 from kvorum.core.guest_types import named
 from kvorum.guests.registry import containers, owners
 from kvorum.guests.status.statistics import read_records
@@ -14,7 +13,6 @@ from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.sleep.rules import Facts
 from kvorum.replication.records.config import jobs
 from kvorum.store import Store, absences
-from kvorum.store.node_versions import node_versions
 
 
 def facts_of(store: Store, node: str, voters: Shape, running: Collection[int] | None = None) -> Facts:
@@ -41,6 +39,5 @@ def facts_of(store: Store, node: str, voters: Shape, running: Collection[int] | 
             if job.is_sync and job.target == node and not (job.disabled or job.removing)
         ],
         lost=sorted(absences.lost(store) - {node}),
-        too_old=node_versions(store).missing_feature_message(SLEEP),
         has_ha=bool(read_file(store, RESOURCES).file.sections),
     )

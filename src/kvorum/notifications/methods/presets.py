@@ -13,7 +13,6 @@ from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.methods.endpoints import Mode, Port
 from kvorum.notifications.methods.models import CONNECT, MODIFY, USE, Line, Named, find, write
 from kvorum.notifications.presets import PRESETS, PresetName
-from kvorum.store.node_versions import check_peers
 
 _PATH = "/kvorum/cluster/notifications"
 
@@ -81,7 +80,6 @@ async def add(ctx: Context, p: NewTarget) -> None:
     type, settings, plain = PRESETS[p.preset].target({name: str(value) for name, value in given.items()})
     secrets = list(plain.values())
     if type == "webhook":
-        check_peers(ctx.store, "A preset for a chat or push service")
         secrets = [f"name={name},value={webhook.encoded(value)}" for name, value in plain.items()]
         try:
             webhook.check_url(settings["url"])

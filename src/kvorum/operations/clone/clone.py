@@ -54,7 +54,6 @@ from kvorum.storage.roles.remote import RemoteDisks
 from kvorum.storage.space import Room
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
-from kvorum.store.node_versions import check_peers
 from kvorum.vm.cloudinit import instance
 from kvorum.vm.cloudinit.drive import allocate_drive
 from kvorum.vm.machine.firmware import guest_visible_bytes
@@ -142,8 +141,6 @@ class Clones:
                 clone = clone.edit(own_addresses)
                 log.line("Note: the clone gets its own address by DHCP, instead of its original's")
             if isinstance(clone, VmConfig) and plan.cloudinit_drives(config, options.snapshot):
-                if options.node not in ("", self._store.node):  # an old node would ignore the new id
-                    check_peers(self._store, "A clone with cloud-init for another node")
                 clone = instance.with_new_id(clone)
             await self._registry.create(
                 clone,

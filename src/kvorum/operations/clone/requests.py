@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import NotRequired, TypedDict
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind
@@ -21,7 +20,6 @@ from kvorum.operations.rights import Request, check_rights, check_target
 from kvorum.operations.snapshots.disks import Conversion, Disks
 from kvorum.operations.volumes.preconditions import check_volumes
 from kvorum.storage import Storages
-from kvorum.store.node_versions import check_peers
 
 Feature = TypedDict(
     "Feature",
@@ -39,8 +37,6 @@ async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Wor
     type = Registry(ctx.store).type_of(options.vmid)
     request = Request(Kind.CLONE, options.newid, source=options.vmid, pool=options.pool, type=type)
     check_target(ctx, request)
-    if type is GuestType.CONTAINER:
-        check_peers(ctx.store, "A container")
     clones, who = ctx.service(Clones), ctx.identity.name
     config, copies = clones.check(options)
     storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]

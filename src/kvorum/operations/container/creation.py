@@ -19,12 +19,11 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.core.plain_text import listed
 from kvorum.guests import firewall, snapshot_tree
 from kvorum.guests.claims import check_no_vm_waits
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
-from kvorum.guests.container_config import ROOT, Card, ContainerConfig, environment
+from kvorum.guests.container_config import ROOT, Card, ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle import power
@@ -32,7 +31,6 @@ from kvorum.lifecycle.container_runner import until_installed
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone.template import Templates
 from kvorum.operations.container.new_volumes import NewVolumes
-from kvorum.operations.container.variables import refusal_by_peers
 from kvorum.operations.destroy import Removal
 from kvorum.operations.parameters import LONGEST_SETTING
 from kvorum.operations.rights import Request, check_image, check_rights
@@ -40,7 +38,6 @@ from kvorum.operations.snapshots import undo
 from kvorum.operations.volumes.creation import random_mac
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.storage import Storages
-from kvorum.store.node_versions import check_peers
 
 Fill = Callable[[inside.Tree, ContainerConfig, TaskLog], Awaitable[Mapping[str, str]]]
 """Writes a container's files to its new volumes. Returns further settings, such as ``ostype``.
@@ -114,10 +111,8 @@ def with_host_managed(settings: Mapping[str, str], config: ContainerConfig) -> d
     return result
 
 
-def check_added(
-    ctx: Context, config: ContainerConfig, added: Mapping[str, str], log: TaskLog
-) -> dict[str, str]:
-    """Check the settings that an image adds like those of a request. Returns them. Raises ``KvorumError``."""
+def check_added(ctx: Context, config: ContainerConfig, added: Mapping[str, str]) -> None:
+    """Check the settings that an image adds like those of a request. Raises ``KvorumError``."""
     for key, value in added.items():
         own = len(config.text(key))  # the image's variables come on top of the request's
         if len(value) > (limit := max(own, LONGEST_SETTING + min(own, LONGEST_SETTING))):
@@ -125,13 +120,7 @@ def check_added(
                 f"with this image, '{key}' has {len(value)} characters, but at most {limit} are "
                 "allowed; use another image"
             )
-    after = config.edit(added)
-    check_image(ctx, config, after)
-    if not (refusal := refusal_by_peers(ctx.store, added.get("env", ""))):
-        return dict(added)
-    plain = {name: value for name, value in after.env.items() if not environment.is_dotted(name)}
-    log.warn(f"The container does not get {listed(sorted(after.env.keys() - plain.keys()))}. {refusal}")
-    return {**added, "env": environment.render(plain)}
+    check_image(ctx, config, config.edit(added))
 
 
 class Creation:
@@ -156,9 +145,6 @@ class Creation:
             start=plan.start, type=GuestType.CONTAINER,
         )  # fmt: skip
         check_rights(ctx, request)
-        check_peers(ctx.store, "A container")
-        if refusal := refusal_by_peers(ctx.store, config.text("env")):
-            raise ParameterError({"env": refusal})
         operation = Operation(kind, vmid, Origin.USER, who=who)
         await self._check_id(plan, operation, may_run=plan.shutdown)
         self._manager.gate.check(operation)
@@ -251,7 +237,8 @@ class Creation:
             if plan.source:
                 log.line(f"extracting archive '{plan.source}'")
             further = await room.guard(self._fill(plan.fill, config, new, log))
-            further = check_added(self._ctx, config, further, log) if further else further
+            if further:
+                check_added(self._ctx, config, further)
             more = NewVolumes(self._storages, self._volumes, vmid, further, plan.qcow2)
             after = config.edit({**further, **await more.create(record, log.line)})
             if plan.keeps_present:

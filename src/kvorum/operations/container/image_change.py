@@ -327,8 +327,7 @@ class ImageChange:
         after = image_record.merged(present := _upcoming(before), old, new)
         added = {key: value for key, value in after.settings.items() if value != present.text(key)}
         added |= {line.key: line.value for line in after.raw if line.key in program_lines.KEYS}
-        allowed = check_added(self._ctx, present, added, log)
-        after = after.edit({key: allowed[key] for key in allowed.keys() & after.settings.keys()})
+        check_added(self._ctx, present, added)
         after = with_root(after, drives, prune=prune)
         await registry.replace(before, after, who=self._operation.who, rewritten=made)
         log.line(result(f"{config.label} has {new.label} in place of {old.label}"))

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import ParameterError
-from kvorum.core.features import DOTTED_VARIABLES
 from kvorum.core.plain_text import listed, stripped, visible
 from kvorum.guests.config.changes import ConfigChange
 from kvorum.guests.container_config import ContainerConfig, environment
@@ -14,15 +13,6 @@ from kvorum.guests.gate import Kind
 from kvorum.interface import Context
 from kvorum.operations.parameters import LONGEST_SETTING
 from kvorum.operations.rights import Request, check_rights
-from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
-
-
-def refusal_by_peers(store: Store, env: str) -> str:
-    """Returns a sentence if another node could not start a container with this ``env``, or ""."""
-    return (
-        node_versions(store).missing_feature_message(DOTTED_VARIABLES) if environment.is_dotted(env) else ""
-    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +38,6 @@ class VariableChange:
                 change = replace(change, delete=change.delete | {"env"})
         text = change.changes.get("env", "")
         check_rights(self.ctx, Request(Kind.CONFIGURE, config.vmid, config, chosen={"env": text}))
-        if refusal := refusal_by_peers(self.ctx.store, text):
-            raise ParameterError({"env": refusal})
         after = environment.parse(text)
         if text and (lost := sorted(before.keys() - after.keys() - {*self.removed})):
             self.ctx.warnings.append(

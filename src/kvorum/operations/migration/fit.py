@@ -18,7 +18,6 @@ from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
 from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages
-from kvorum.store.node_versions import node_versions
 from kvorum.vm.machine.cpu import model_of
 
 
@@ -74,11 +73,7 @@ async def verdicts(
             needed = await needed_processor(manager, running)
     guest = _guest(manager, storages, config, needed)
     published, way = offers.read(manager.store), Way.LIVE if guest.run else Way.OFFLINE
-    by_node = {name: judge(guest, Node(name, published.get(name, Offer())), way) for name in nodes}
-    if not (too_old := node_versions(manager.store).too_old_finding("a migration")):
-        return by_node
-    obstacles = (replace(too_old, code=Code.VERSION, remedy=too_old.remedy.removesuffix(".")),)
-    return {name: replace(verdict, obstacles=obstacles) for name, verdict in by_node.items()}
+    return {name: judge(guest, Node(name, published.get(name, Offer())), way) for name in nodes}
 
 
 def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:

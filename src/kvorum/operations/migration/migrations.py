@@ -15,7 +15,6 @@ from kvorum.interface import TaskLog, Work
 from kvorum.operations.migration.options import SHUTDOWN_S, MigrationOptions
 from kvorum.operations.migration.transport import transport
 from kvorum.operations.rate import copied_storages, limit_kib_s
-from kvorum.store.node_versions import check_peers
 
 if TYPE_CHECKING:
     from kvorum.operations.migration.restarts import Restarts
@@ -61,7 +60,6 @@ class Migrations:
         if target == manager.store.node:
             raise GuestError(f"{label} is already on node '{target}'; choose another target")
         check_node(target, manager.store.membership.nodes, "target")
-        check_peers(manager.store, "Migration")
         if manager.running(vmid) is not None and not request.online:
             raise GuestError(f"can't migrate running {label} without {option}")
 

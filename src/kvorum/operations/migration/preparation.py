@@ -50,7 +50,6 @@ from kvorum.storage.renames import Renames
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import Bases
 from kvorum.storage.storages import CONTENT_DEADLINE_S
-from kvorum.store.node_versions import check_peers
 from kvorum.vm.cloudinit.drive import CloudInit, allocate_drive
 from kvorum.vm.synchronous.graph import Graph
 
@@ -66,10 +65,8 @@ class Preparation:
     async def check(self, request: Request, *, already_incoming: bool) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing.
 
-        ``already_incoming`` is true if another migration of the guest to this node is under way. Raises
-        ``KvorumError`` if the cluster allows no migration at all.
+        ``already_incoming`` is true if another migration of the guest to this node is under way.
         """
-        check_peers(self._manager.store, "Migration")  # an old source does not know this rule
         errors, present = {}, {}
         for disk in request.disks:
             if disk.storage not in errors:

@@ -404,7 +404,7 @@ class Migration:
             self._log.warn(
                 f"the restore points of job {self._protection.job} on node '{self._options.target}' are "
                 f"lost, because that node has not copied their {' and '.join(self._request.seeds)}; "
-                "this needs Kvorum 0.4 and a storage with snapshots"
+                "this needs a storage with snapshots"
             )
             self._protection = replace(self._protection, arriving=())
         await self._record_commit()

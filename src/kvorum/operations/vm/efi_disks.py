@@ -21,7 +21,6 @@ from kvorum.operations.volumes.creation import VolumeCreator, new_variables
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.storage.images.operations import convert
-from kvorum.store.node_versions import check_peers
 from kvorum.vm.machine import secure_boot, uefi_variables
 from kvorum.vm.machine.firmware import VARIABLES_BYTES, has_outdated_disk, replacement_command
 
@@ -68,7 +67,6 @@ class EfiDisks:
             raise GuestError(f"VM {vmid} is running; shut it down before you enroll keys")
         if KEY in config.pending.changes or KEY in config.pending.delete:
             raise GuestError(f"{KEY} has a pending change; start and stop VM {vmid} first")
-        check_peers(self._manager.store, "An EFI disk with the certificates of 2023")
         return config
 
     async def enroll(self, vmid: int, who: str, log_line: LogLine) -> None:

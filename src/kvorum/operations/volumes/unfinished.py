@@ -114,7 +114,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     is_elsewhere: bool = False
     """Whether the guest was on another node when the operation began, as it is in a take-over."""
     since: int = 0
-    """The store's version before a migration's commit. It is 0 in a record of Kvorum 0.3."""
+    """The store's version before a migration's commit, or 0 if the record lacks it."""
     departure: Departure | None = None
     """Set while a migration's old disks have yet to become a replica."""
     is_confirmed: bool = False

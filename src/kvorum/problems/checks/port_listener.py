@@ -37,7 +37,7 @@ class Endpoint(msgspec.Struct, frozen=True):
 
 
 def endpoints(store: Store, node: str) -> list[Endpoint]:
-    """Returns the test ports that a node has published. A node with Kvorum 0.2 has none."""
+    """Returns the test ports that a node has published."""
     return lenient.from_msgpack(store.published(KEY).get(node, b""), list[Endpoint]) or []
 
 

@@ -19,7 +19,6 @@ from kvorum.operations.migration import network
 from kvorum.problems import report
 from kvorum.problems.checks.port_listener import Endpoint, endpoints, transfer_networks
 from kvorum.store import Member, Store
-from kvorum.store.node_versions import node_versions
 
 AGAIN_S = 1.0
 """The pause before a failed test is repeated, in seconds. A daemon may just be restarting."""
@@ -98,8 +97,7 @@ def _is_in_transition(store: Store, node: str) -> bool:
 
 def _is_starting(store: Store, node: str) -> bool:
     """Returns whether a node has joined, but its daemons don't run yet. It is listed as ``node-silent``."""
-    known = {each.node for each in node_versions(store).nodes if each.online and each.advertised.version}
-    return node in known and node not in store.published(report.KEY)
+    return store.membership.is_online(node) and node not in store.published(report.KEY)
 
 
 async def _check_twice(store: Store, member: Member, api_port: int) -> list[Problem]:

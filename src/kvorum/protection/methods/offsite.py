@@ -9,7 +9,6 @@ from pydantic import Field
 
 from kvorum.backup.jobs import backup_jobs
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import BACKUP_PLACES
 from kvorum.interface import (
     Boolean,
     Command,
@@ -23,7 +22,6 @@ from kvorum.interface import (
 )
 from kvorum.protection.setup.steps import Steps
 from kvorum.storage import Storages, prune
-from kvorum.store.node_versions import need_feature
 
 RETENTION = "keep-daily=7,keep-weekly=4,keep-monthly=12"
 _NEW_ONLY = ("repository", "username", "server_password", "password", "prune_backups", "append_only")
@@ -60,7 +58,6 @@ async def add_offsite(ctx: Context, p: OffsiteParameters) -> list[str]:
     """Add a restic storage on a server, and let backup jobs copy each new backup there. Returns these jobs.
     Adding the storage needs the same rights as on its own.
     """
-    await need_feature(ctx.store, BACKUP_PLACES)
     ids, steps = _jobs(ctx, p), ctx.service(Steps)
     if settings := _new_storage(ctx, p):
         ctx.warnings.extend((await steps.call(ctx, "POST", "/storage", settings)).warnings)

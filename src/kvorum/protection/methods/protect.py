@@ -8,7 +8,6 @@ import msgspec
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import ParameterError, check_node
-from kvorum.core.features import THINNED_POINTS
 from kvorum.guests.registry import owners
 from kvorum.interface import (
     Boolean,
@@ -31,7 +30,6 @@ from kvorum.interface import (
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmidList
 from kvorum.protection.setup import task
-from kvorum.protection.setup.budget import NEWEST
 from kvorum.protection.setup.model import (
     BACKUP_SCHEDULE,
     REPLICA_SCHEDULE,
@@ -47,7 +45,6 @@ from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.protection.setup.survey import Survey, survey
 from kvorum.replication.records.retention import normalized
 from kvorum.storage import Storages, prune
-from kvorum.store.node_versions import need_feature
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.remote import Report, report
 
@@ -219,8 +216,6 @@ async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choic
         ctx.service(Storages).config().get(p.storage)
     if p.bwlimit is not None:
         ctx.require("/", "Sys.Modify")
-    if p.prune_points not in (None, NEWEST):
-        await need_feature(ctx.store, THINNED_POINTS)
     parts: dict[Part, bool | None] = {"replica": p.replica, "ha": p.ha, "backup": p.backup}
     settings = {"schedule": p.replica_schedule, "mode": p.mode} | ({"rate": f"{p.rate:g}"} if p.rate else {})
     return vmids, Choices(

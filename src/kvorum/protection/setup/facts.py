@@ -124,16 +124,8 @@ class ClusterFacts:
     now: float
     ha: Facts = field(default_factory=lambda: Facts({}, {}))
     """The nodes, resources and rules by which HA chooses."""
-    is_current: bool = True
-    """Whether all nodes know second copies, backups of the settings and the step ``test``."""
-    thins_points: bool = True
-    """Whether all nodes know a replication job's option ``prune-points``."""
     qcow2_storages: frozenset[str] = frozenset()
     """The storages whose replicas are qcow2 images."""
-    has_places: bool = True
-    """Whether all nodes know restic on two nodes, and a job's option ``restore-test-days``."""
-    sets_onboot: bool = True
-    """Whether all nodes know the step ``onboot``."""
     storage_ids: frozenset[str] = frozenset()
     """The ids that are taken, also by storages that the caller can't see."""
     rooms: Mapping[Place, Room] = field(default_factory=dict)

@@ -31,14 +31,14 @@ StepKind = Literal[
     "test", "add-storage", "onboot",
 ]  # fmt: skip
 ObstacleCode = Literal[
-    "alone", "template", "offline", "old-node", "right", "no-target", "no-snapshots", "excluded", "bound",
+    "alone", "template", "offline", "right", "no-target", "no-snapshots", "excluded", "bound",
     "unfit", "needs-replica", "no-storage", "silent-storage", "job-storage", "job-failed", "ruled-out",
     "no-room-for-replica", "no-room-for-backups",
 ]  # fmt: skip
 WarningCode = Literal[
     "no-majority", "same-storage", "same-node", "unlisted", "target-offline", "no-room-for-history",
-    "large-qcow2", "no-history-yet", "shorter-retention", "no-room-for-restore", "takes-restore-room",
-    "full-by-kind", "full-by-right", "full-by-version", "full-by-program", "full-by-name",
+    "large-qcow2", "shorter-retention", "no-room-for-restore", "takes-restore-room",
+    "full-by-kind", "full-by-right", "full-by-program", "full-by-name",
 ]  # fmt: skip
 
 

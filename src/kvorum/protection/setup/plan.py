@@ -62,12 +62,6 @@ from kvorum.tasks.schedule import next_run
 _BACKUP = {"mode": "snapshot", "compress": "zstd", "notes-template": "{{guestname}}"}
 _ALONE = Obstacle(code="alone", message="this needs a second node")
 _TEMPLATE = Obstacle(code="template", message="a template never runs")
-_NO_HISTORY_YET = Caution(
-    code="no-history-yet",
-    message="the job keeps no earlier replicas, because some nodes lack Kvorum 0.6; "
-    "upgrade them, and then set the job's 'prune-points'",
-    value="0.6",
-)
 
 
 def plan(guests: Sequence[GuestFacts], cluster: ClusterFacts, choices: Choices) -> Plan:
@@ -90,7 +84,7 @@ def _with_onboot(guest: GuestFacts, planned: GuestPlan, cluster: ClusterFacts) -
     config = guest.config
     is_wanted = planned.steps() and guest.surveyed.is_running and "onboot" not in config.settings
     step = Step(kind="onboot", text=f"let the {config.type.noun} start with its node", nodes=[guest.node])
-    if not (is_wanted and cluster.sets_onboot) or _missing_right([step], guest, cluster):
+    if not is_wanted or _missing_right([step], guest, cluster):
         return planned
     return msgspec.structs.replace(planned, onboot=step)
 
@@ -290,8 +284,6 @@ def _with_history(
         return planned
     if choices.prune_points:
         return _keeping(planned, choices.prune_points, [])
-    if not cluster.thins_points:
-        return _keeping(planned, NEWEST, [_NO_HISTORY_YET])
     return _keeping(planned, *budget.add_history(replica))
 
 
@@ -305,7 +297,7 @@ def _copied_disks(guest: GuestFacts, cluster: ClusterFacts) -> Iterator[CopiedDi
 
 def _keeping(guest: GuestPlan, rules: str, cautions: Sequence[Caution]) -> GuestPlan:
     add, *others = guest.replica.steps
-    if rules != NEWEST:  # a job's default, which needs no option that older nodes lack
+    if rules != NEWEST:  # a job's default
         settings = {**add.settings, "prune-points": rules}
         add = msgspec.structs.replace(add, text=f"{add.text}, with {rules}", settings=settings)
     warnings = [*guest.replica.warnings, *cautions]
@@ -394,13 +386,13 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
         settings["bwlimit"] = str(choices.bwlimit_kib_s)
     holders = _holders(guest, cluster, choices, storage)
     settings |= {"second-node": choices.second_node or AUTO} if holders else {}
-    if job is None and cluster.is_current:
+    if job is None:
         settings["settings"] = "1"
     steps = [adding(guest, storage)] if storage.is_new else []
     steps += [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
         names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))
-        names += ("second-node", "second-storage") if cluster.is_current else ()
+        names += ("second-node", "second-storage")
         settings |= {name: ",".join(job.values(name)) for name in names if name in job.options}
     schedule = job.options.get("schedule", "") if job else choices.backup_schedule
     if (holders and job is None) or _lacks_backup(guest, schedule, cluster.now):
@@ -408,7 +400,7 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
         text, settings = f"back up {_place(storage.id, holders)}", {**settings, "remove": "0"}
         steps.append(Step(kind="back-up", text=text, nodes=[guest.node], settings=settings, holders=holders))
         # Empty disks have no system yet, so a failed boot would say nothing about the backup.
-        if choices.tests and cluster.is_current and guest.surveyed.data_bytes >= LEAST_READ_BYTES:
+        if choices.tests and guest.surveyed.data_bytes >= LEAST_READ_BYTES:
             steps.append(
                 Step(
                     kind="test", text="test the backup", nodes=[guest.node], settings={"storage": storage.id}
@@ -424,7 +416,7 @@ def _holders(guest: GuestFacts, cluster: ClusterFacts, choices: Choices, storage
         wanted = "" if "second-storage" in options else options.get("second-node", "")
     else:
         wanted = (choices.second_node or AUTO) if choices.has_twins else ""
-    if not (wanted and cluster.is_current) or storage.is_shared:
+    if not wanted or storage.is_shared:
         return []
     other = other_node(guest.node, wanted, _able_nodes(guest, cluster, storage), cluster.memory)
     return sorted((guest.node, other)) if other else []
@@ -436,7 +428,7 @@ def _able_nodes(guest: GuestFacts, cluster: ClusterFacts, storage: Storage) -> s
         return set(storage.nodes)
     # The folder of a repository that the user has added may exist on one node only.
     lacking = cluster.memory.keys() & guest.surveyed.unlisted if not storage.base else set()
-    return set(storage.nodes) - lacking if cluster.has_places else set()
+    return set(storage.nodes) - lacking
 
 
 def _place(storage: str, holders: Sequence[str]) -> str:
@@ -457,7 +449,7 @@ def _new_job(
         "repeat-missed": "1",
         "prune-backups": choices.retention or RETENTION,
     }
-    if choices.tests and cluster.has_places:
+    if choices.tests:
         settings |= {"restore-test": "1", "restore-test-days": str(TEST_DAYS)}
 
     def does_the_same(job: Section) -> bool:

@@ -16,8 +16,8 @@ from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
-from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.features import BACKUP_PLACES, NODE_RECORD_KEY, SECOND_COPIES, THINNED_POINTS
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.sections import Section
 from kvorum.guests import waivers
 from kvorum.guests.configs import parse_config
@@ -50,7 +50,6 @@ from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.model import APPEND_ONLY, StorageStatus
 from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 from kvorum.tasks.schedule import enabled
 
@@ -95,13 +94,6 @@ def nodes_without_ha(store: Store) -> list[str]:
     return sorted(node for node in store.membership.online if node not in running)
 
 
-def too_old(node: str) -> Obstacle:
-    """Returns the obstacle for a node that lacks the methods of "Protect"."""
-    return Obstacle(
-        code="old-node", message=f"node '{node}' needs Kvorum 0.4 for this; upgrade it", value=node
-    )
-
-
 async def verdicts_of(ctx: Context, vmids: Sequence[int]) -> list[VerdictRow]:
     """Returns the verdicts of those guests that exist, as far as the caller may see them."""
     reader, (voters, _), may = ctx.service(Verdicts), await present_shape(ctx.store), ctx.rights()
@@ -137,8 +129,6 @@ async def _survey(ctx: Context, node: str, vmids: Sequence[int], storages: set[s
         answer = await ctx.service(Peers).call(
             node, "GET", NODE_PATH.format(node=node), request, timeout=SURVEY_S
         )
-    except NotImplementedHere:
-        return too_old(node)
     except KvorumError as error:
         return msgspec.structs.replace(offline, message=str(error))
     return msgspec.convert(answer, Survey, strict=False)
@@ -194,13 +184,9 @@ class _Reader:
             memory={node: sizes.get(node, 0) for node in store.membership.online},
             replicas=Counter(job.target for job in replication.jobs(store).values()),
             without_ha=nodes_without_ha(store), backup_jobs=working, may=ctx.rights(), now=time.time(),
-            is_current=node_versions(store).all_have(SECOND_COPIES),
-            thins_points=node_versions(store).all_have(THINNED_POINTS),
             qcow2_storages=frozenset(
                 entry.id for entry in self._entries if self._replica_format(entry.id) == "qcow2"
             ),
-            has_places=node_versions(store).all_have(BACKUP_PLACES),
-            sets_onboot=not node_versions(store).too_old("0.6"),
             storage_ids=frozenset(entry.id for entry in self._entries),
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
@@ -215,7 +201,7 @@ class _Reader:
             for node, records in self._published.items()
             for each in records
         }
-        for node, survey in surveys.items():  # older nodes tell only the space of the storages in question
+        for node, survey in surveys.items():
             listed = survey.storages.items()
             found |= {(node, name): RoomSurvey(status=each.status) for name, each in listed if each.status}
             found |= {(node, name): room for name, room in survey.rooms.items()}

@@ -58,8 +58,6 @@ def incremental_in(guest: GuestFacts, cluster: ClusterFacts, storage: Storage) -
     if not storage.repository or storage.id in cluster.without_dump:
         reason = "storage '{}' is no local directory with a folder 'dump'; add a restic storage yourself"
         return _full("full-by-kind", reason, storage.id)
-    if not cluster.has_places:
-        return _full("full-by-version", "some nodes lack Kvorum {}; upgrade them", "0.6")
     if lacking := sorted(cluster.without_restic.intersection((guest.node, *storage.nodes))):
         return _full("full-by-program", "restic is missing on {}; install it there", ", ".join(lacking))
     id = storage.id + RESTIC_SUFFIX

@@ -16,7 +16,7 @@ from typing import Any, cast
 import msgspec
 
 from kvorum.backup.vzdump.options import AUTO
-from kvorum.core.errors import KvorumError, NotImplementedHere, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import detail, result
 from kvorum.ha.status.reports import CRM, LRM
@@ -26,7 +26,7 @@ from kvorum.protection.codes import Code, Level
 from kvorum.protection.methods.verdicts import VerdictRow
 from kvorum.protection.setup.budget import NEWEST
 from kvorum.protection.setup.model import PARTS, RESTIC_SUFFIX, Choices, GuestPlan, Part, Plan, Step
-from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, too_old, verdicts_of
+from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, verdicts_of
 from kvorum.protection.setup.steps import Taken
 from kvorum.protection.verdict import worst
 from kvorum.tasks.remote import Report, ask_patiently
@@ -258,12 +258,8 @@ class Protecting:
         return msgspec.convert(await self._call(node, "GET", {"upid": upid}, "/task"), Report, strict=False)
 
     async def _call(self, node: str, verb: str, parameters: Mapping[str, object], below: str = "") -> object:
-        try:
-            return await self._peers.call(
-                node, verb, NODE_PATH.format(node=node) + below, parameters, timeout=STEP_S
-            )
-        except NotImplementedHere:
-            raise KvorumError(too_old(node).message) from None
+        path = NODE_PATH.format(node=node) + below
+        return await self._peers.call(node, verb, path, parameters, timeout=STEP_S)
 
     async def _until_ha_runs(self) -> None:
         store = self._ctx.store

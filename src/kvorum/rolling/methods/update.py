@@ -42,7 +42,6 @@ from kvorum.rolling.spreading import NODE_PATH, PART_PATH, Spreader, file_chunks
 from kvorum.rolling.survey import REPORT_PATH, Survey
 from kvorum.store import Store, absences
 from kvorum.store.absences import Kind
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks.remote import ASK_TIMEOUT_S, wait_for_task
 
 _CHANGE = Privilege("/", "Sys.Modify")
@@ -354,9 +353,6 @@ async def package_part(ctx: Context, p: PartParameters) -> str:
 def _check_cluster(store: Store) -> None:
     if not store.membership.quorate:
         raise NoQuorum("The cluster has no quorum, so it can't be updated as a whole; see 'pvecm status'.")
-    # An update that 0.3 has begun must be able to go on.
-    if message := node_versions(store).too_old_message("An update of the whole cluster", "0.3"):
-        raise KvorumError(f"{message} Until then, upgrade each node by itself.")
 
 
 async def _plan(ctx: Context, options: Options) -> Plan:

@@ -10,7 +10,6 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.core.features import NETWORKS
 from kvorum.interface import Boolean, Context, NoParameters, Parameters, TaskLog, Work, method
 from kvorum.network.vnets import config, stored
 from kvorum.network.vnets.config import Entries, Kind
@@ -20,7 +19,6 @@ from kvorum.sdn.host import Host
 from kvorum.sdn.methods.types import ALLOCATE, AUDIT, Locked
 from kvorum.store import Edit, edit_files
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import need_feature
 
 
 class Finish(Locked):
@@ -98,7 +96,6 @@ async def rollback(ctx: Context, p: Finish) -> None:
 @method("POST", "/cluster/sdn/lock", permission=ALLOCATE, protected=True)
 async def lock(ctx: Context, p: Lock) -> str:
     """Lock the networks' settings, and get the token that further changes need."""
-    await need_feature(ctx.store, NETWORKS)
     token = secrets.token_hex(16)
 
     def change(edit: Edit) -> None:

@@ -12,7 +12,6 @@ from kvorum.access import objects
 from kvorum.core import property_string
 from kvorum.core.entry_checks import words
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import NETWORKS
 from kvorum.interface import (
     Boolean,
     Context,
@@ -31,7 +30,6 @@ from kvorum.sdn import changes
 from kvorum.sdn.methods import types
 from kvorum.sdn.methods.types import SEEING, Locked, Name, may_see
 from kvorum.store import Edit, edit_files
-from kvorum.store.node_versions import need_feature
 
 _ZONES, _VNETS = "/cluster/sdn/zones", "/cluster/sdn/vnets"
 _SUBNETS = f"{_VNETS}/{{vnet}}/subnets"
@@ -421,7 +419,6 @@ async def _create(ctx: Context, kind: Kind, id: str, p: Locked, make: Callable[[
             raise KvorumError(f"{kind} '{id}' already exists")
         return make(entries)
 
-    await need_feature(ctx.store, NETWORKS)
     await _edit(ctx, kind, id, p, new)
 
 

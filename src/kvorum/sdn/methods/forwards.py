@@ -9,7 +9,6 @@ from typing import Literal, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import FORWARD_RANGES, NETWORKS
 from kvorum.firewall import needs
 from kvorum.guests import addresses
 from kvorum.guests.configs import parse_config
@@ -32,7 +31,6 @@ from kvorum.network.vnets.model import Networks
 from kvorum.sdn import changes, checks
 from kvorum.sdn.methods.types import ALLOCATE, Name, Port, Ports, may_see
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import need_feature
 
 _PATH = "/kvorum/cluster/forwards"
 
@@ -90,7 +88,6 @@ async def add_forward(ctx: Context, p: Creation) -> ForwardRow:
         new = forwards.new(p.protocol, values.ports(p.port), p.vmid, p.to_port, p.network or "")
     except ValueError as error:
         raise ParameterError({"to-port": str(error)}) from None
-    await need_feature(store, FORWARD_RANGES if new.is_new_kind else NETWORKS)
     corosync_ports = needs.named(store.node, [Edit(store).text("corosync.conf")], "", "", "").udp_ports
     refusals = [new.refusal(stored.applied(store))]
     refusals += [checks.taken_port(new, store.node, [("udp", port) for port in corosync_ports])]

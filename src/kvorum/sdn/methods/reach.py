@@ -108,7 +108,7 @@ def _may_ask(ctx: Context, registry: Registry, vmid: int) -> bool:
 
 
 async def _ask_node(ctx: Context, node: str, vmids: list[int]) -> list[Reported]:
-    """Returns nothing for a node that is offline, silent or of an older release."""
+    """Returns nothing for a node that is offline or silent."""
     if node != ctx.store.node and node not in ctx.store.membership.online:
         return []
     path, peers = _ON_NODE.format(node=node), ctx.service(Peers)

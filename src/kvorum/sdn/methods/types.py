@@ -42,7 +42,7 @@ Name = Annotated[str, AfterValidator(values.name), SchemaPattern(values.NAME)]
 Mtu = Annotated[int, Field(ge=values.MIN_MTU, le=values.MAX_MTU)]
 Port = Annotated[int, Field(ge=1, le=65535)]
 Ports = Annotated[str, BeforeValidator(str), AfterValidator(_ports), SchemaPattern(values.PORTS)]
-"""A port or a range. Programs for 0.5 send a number."""
+"""A port or a range. A single port may come as a number."""
 Comment = Annotated[str, Field(max_length=256), AfterValidator(_comment)]
 Allowed = Annotated[str, checked(values.ipv4_networks), SchemaPattern(f"(?:{list_of(_ENTRY)})?")]
 Ipv4Address = Annotated[str, checked(values.ipv4_address), SchemaPattern(f"(?:{IPV4})?")]

@@ -16,7 +16,6 @@ from kvorum.storage.kinds.pbs.keys import KEY_BYTES, KeyFile, parse_master_key
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.store import Edit, Store
-from kvorum.store.node_versions import check_peers
 
 T = TypeVar("T")
 KEYS = (KEY, MASTER_KEY)
@@ -36,9 +35,7 @@ class KeyChange:
     """What to tell the user, after ``apply``."""
 
     @classmethod
-    def of(
-        cls, store: Store, entry: StorageEntry, given: Mapping[str, str], deleted: Collection[str] = ()
-    ) -> KeyChange:
+    def of(cls, entry: StorageEntry, given: Mapping[str, str], deleted: Collection[str] = ()) -> KeyChange:
         """Checks the ``KEYS`` in ``given``. ``entry`` is the storage before the change."""
         # A client may send back what it has read.
         given = {key: given[key] for key in KEYS if given.get(key) not in (None, "", entry.options.get(key))}
@@ -53,8 +50,6 @@ class KeyChange:
             if change.key is None and (KEY in deleted or KEY not in entry.options):
                 raise ParameterError({MASTER_KEY: f"it protects an encryption key; also set '{KEY}'"})
             change.master_pem = _parsed(parse_master_key, given, MASTER_KEY)
-        if given:
-            check_peers(store, "Encryption on a Proxmox Backup Server")
         return change
 
     @property

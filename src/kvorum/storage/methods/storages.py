@@ -55,11 +55,9 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
-from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password, replace_passwords
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
-from kvorum.store.node_versions import check_peers, node_versions
 
 _COPIES = ("replica", "last-state")
 """The types of the claims that only their own node knows."""
@@ -301,8 +299,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
         raise StorageError(conflict)
     secret_operations = _secret_operations(entry, p.secrets())
     _check_password(entry, p.password or "")
-    _check_known(ctx, options)
-    keys = KeyChange.of(ctx.store, entry, key_in_place(ctx.store, entry) | given)
+    keys = KeyChange.of(entry, key_in_place(ctx.store, entry) | given)
     await storages.set_up(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
 
@@ -367,14 +364,13 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if conflicts := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
-    keys = KeyChange.of(ctx.store, before, changes, delete)
+    keys = KeyChange.of(before, changes, delete)
     changes = {key: value for key, value in changes.items() if key not in KEYS} | keys.options
 
     def change(config: StorageConfig) -> StorageConfig:
         return config.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
 
     entry = change(old).get(p.storage)
-    _check_known(ctx, changes)
     if "password" in delete or p.password is not None:
         _check_password(entry, p.password or "")
     new_secrets = _secret_operations(entry, p.secrets())
@@ -480,15 +476,6 @@ def _stored(entry: StorageEntry, keys: KeyChange) -> Stored:
     if keys.generated:
         stored["config"] = {"encryption-key": keys.generated}
     return stored
-
-
-def _check_known(ctx: Context, options: Mapping[str, str]) -> None:
-    """Refuse a setting that an older node does not know, because that node could not use the storage."""
-    if "discard" in options:
-        check_peers(ctx.store, "A storage's setting 'discard'")
-    for key in sorted(options.keys() & {"own-password", "append-only", RESTRICT_DELETION.key}):
-        if message := node_versions(ctx.store).too_old_message(f"A storage's setting '{key}'", "0.6"):
-            raise ParameterError({key: message})
 
 
 async def _warn_of_copies(ctx: Context, storage: str) -> None:

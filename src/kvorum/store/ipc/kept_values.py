@@ -45,9 +45,7 @@ class KeptValues:
         if not self._values:
             return None
         driver, shortest_s = self._driver, min(ttl for _, ttl in self._values.values())
-        # A member that sends no renewals may have release 0.4, which understands none.
-        all_renew = len(driver.renewing - {driver.node}) >= len(driver.status.members) - 1
-        if not all_renew or clock.now() - self._repeated_at >= REPEAT_S:
+        if clock.now() - self._repeated_at >= REPEAT_S:
             self._repeated_at = clock.now()
             for key, (value, ttl) in self._values.items():
                 driver.publish(key, value, ttl)

@@ -3,9 +3,7 @@
 Client and server belong to one installation, but their versions may differ during an upgrade. So a new field
 must come last and have a default, and the number that identifies a kind of message (``tag``) is never reused.
 
-The server answers an unknown request with an error, and a client ignores an unknown message. But in Kvorum
-0.1.0, both sides drop the connection instead. So the server may send a new kind of message only if the client
-has asked for that kind in its first message, ``Hello``.
+The server answers an unknown request with an error, and a client ignores an unknown message.
 """
 
 from __future__ import annotations

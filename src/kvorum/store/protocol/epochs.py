@@ -7,9 +7,6 @@ views. So each adoption begins a new *epoch*, which is the high bits of the view
 
 A cluster begins in epoch 0. If two sides have adopted without meeting, the later adoption wins, by the clocks
 of the adopting nodes. Each epoch is higher than all epochs that its node knows, even if that clock is wrong.
-
-Releases before 0.4 know nothing of epochs. But they compare and increment the same numbers, so they choose
-the same leader and the same next view.
 """
 
 from __future__ import annotations

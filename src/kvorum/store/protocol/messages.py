@@ -47,7 +47,7 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     adopt``).
     """
     configured: int = 0
-    """The sum of all nodes' votes in corosync.conf. Releases before 0.6 send 0."""
+    """The sum of all nodes' votes in corosync.conf, or 0 if the node has not read that file."""
     borrowed: int = 0
     """The part of ``votes`` that corosync.conf does not give to the node."""
 
@@ -114,7 +114,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     versions: tuple[int, int] = (3, 3)
     """The oldest and the newest protocol version that the sender speaks (see the module ``wire``)."""
     package: str = ""
-    """The version of the sender's Kvorum package, for display only. Version 0.1.0 leaves it empty."""
+    """The version of the sender's Kvorum package, for display only."""
 
 
 class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):

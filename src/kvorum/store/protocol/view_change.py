@@ -207,7 +207,7 @@ class ViewChange:
         )
         if self._adoption is not None:
             # Each member derives the next view number and version from the highest ones in the states. So
-            # members with a release before 0.4 enter the new epoch too.
+            # all of them enter the new epoch.
             state = replace(
                 state,
                 view=self._adoption,
@@ -375,14 +375,13 @@ class ViewChange:
         verdict = self._round.verdict
         if verdict is None:
             return
-        adopt = ballot.adopt and not verdict.writable  # only releases before 0.4 adopt with ``Votes``
         is_regular_again = verdict.forced and not votes.is_minority
-        if votes.exclusive_majority != verdict.count.exclusive_majority or adopt or is_regular_again:
+        if votes.exclusive_majority != verdict.count.exclusive_majority or is_regular_again:
             self._start_round(self._round.next_attempt())
         elif verdict.adoptable and votes.majority_of_members and not verdict.count.majority_of_members:
             # The members were waiting for a missing node, but now have a majority without the QDevice. This
             # happens when that node is removed. A second ``State`` makes every member start a new attempt
-            # (see ``_on_state``), including members with an older version of Kvorum, which lack this branch.
+            # (see ``_on_state``).
             self._send_state()
 
     def mark_unknown_version(self, member: int, version: int) -> None:

@@ -51,7 +51,7 @@ class Count:
     expected: int
     settled: bool
     configured: int = 0
-    """The sum of all nodes' votes in corosync.conf, or 0 if a member's release knows no forced views."""
+    """The sum of all nodes' votes in corosync.conf, or 0 if a member does not know it."""
     borrowed: int = 0
 
     @property
@@ -175,7 +175,7 @@ def judge(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> Verdict
     adopted = any(ballot.adopt for ballot in ballots.values())
     missing = [name for node, name in sorted(members.items()) if node not in states]
     # A member may have heard of an adoption, and been cut off before it got the adopted history. A view of
-    # its own would then lift the old history into the new epoch. Releases before 0.6 don't wait here.
+    # its own would then lift the old history into the new epoch.
     leader_state = states[leader(states)]
     lacks_adoption = votes.configured > 0 and epoch_of(number) > epoch_of(leader_state.last_view)
     has_majority = votes.majority_of_members and not lacks_adoption

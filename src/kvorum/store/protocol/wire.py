@@ -115,8 +115,8 @@ def incompatible_message(states: Mapping[int, State]) -> str:
     """
     latest = max(states.values(), key=lambda state: (state.versions, state.name))
     old = [state for _, state in sorted(states.items()) if state.versions[1] < latest.versions[0]]
-    names = ", ".join(f"{state.name} (now {state.package or '0.1.0'})" for state in old)
+    names = ", ".join(f"{state.name} (now {state.package})" for state in old)
     return (
         "the nodes' versions of Kvorum are too different to make changes together; upgrade the package "
-        f"'kvorum' on {names} to the version of {latest.name}, {latest.package or '0.1.0'}"
+        f"'kvorum' on {names} to the version of {latest.name}, {latest.package}"
     )

@@ -24,7 +24,6 @@ from kvorum.container import inside
 from kvorum.container.from_template import FromTemplate
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.pending import Pending
@@ -35,7 +34,6 @@ from kvorum.interface import Context, Identity, Work
 from kvorum.interface.decode import Decoder
 from kvorum.operations.container.creation import Creation, Plan
 from kvorum.storage.errors import NoSpace, StorageError
-from kvorum.store import Member, Membership
 
 CT, SIZE, TEMPLATE = 500, 0.02, "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"
 CREATE, ONE = "POST /nodes/{node}/lxc", "/nodes/{node}/lxc/{vmid}"
@@ -228,16 +226,6 @@ async def test_the_next_daemon_removes_what_a_crash_has_left(
     world.node.rebuild()
     await world.node.unfinished.recover_interrupted(log := Lines())
     assert world.has_nothing and "CT 500: create: removed" in log.text
-
-
-async def test_no_container_is_created_beside_an_old_node(world: World) -> None:
-    members = (*world.store.membership.members, Member("n2", 2, "192.0.2.2", online=True))
-    world.store.set_membership(Membership("c", members, True, 2))
-    await world.store.write(version_file_path("n2"), render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(
-        KvorumError, match=r"container needs Kvorum 0\.5 or later on all nodes; n2 has 0\.3\.0"
-    ):
-        await world.create()
 
 
 async def test_a_new_volume_never_gets_a_name_that_a_vm_is_waiting_for(world: World) -> None:

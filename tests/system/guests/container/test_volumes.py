@@ -399,7 +399,7 @@ async def test_no_other_node_mounts_a_container_whose_configuration_was_moved_to
     await node.services.get(GuestManager).registry.remove(CT, "root@pam")
     await node.store.write(f"nodes/n2/lxc/{CT}.conf", "")
     records = node.services.get(GuestManager)._records
-    published = {stray_qemus.KEY: {"n1": encode_records(records.strays(), compressed=False)}}
+    published = {stray_qemus.KEY: {"n1": encode_records(records.strays())}}
     other = Mock(
         node="n2", membership=Mock(online=("n1", "n2")), published=lambda key: published.get(key, {})
     )

@@ -145,7 +145,7 @@ def _notes_path(path: Path) -> Path:
 def identity_path(path: Path) -> Path:
     """Returns the file that has the identity of a backup's VM. It is named like the backup's log.
 
-    Its name ends with ``.notes``, because Kvorum 0.2 would list a file with a new suffix as a backup.
+    Its name ends with ``.notes``, so that no program lists the file as a backup.
     """
     return path.with_name(f"{path.name.partition('.vma')[0]}.identity.notes")
 

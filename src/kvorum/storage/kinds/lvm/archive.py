@@ -1,8 +1,8 @@
 """Limits what Kvorum's commands leave in LVM's archive.
 
 Before a change, LVM copies the group's whole metadata to /etc/lvm/archive, and keeps the copy for 30 days.
-Kvorum allows that only where the copy can bring something back (see ``commands.completed``). Releases before
-0.4 left copies for each snapshot. Copies from other programs' commands are never removed.
+Kvorum allows that only where the copy can bring something back (see ``commands.completed``). The copies of
+thin snapshots' commands bring nothing back. Copies from other programs' commands are never removed.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SNAPSHOT = re.compile(
     r"lvcreate --snapshot --permission r --name snap_(?:vm|base)-\d+-\S+ \S+'\"$"
     r"|lvremove --force [\w.+-]+/snap_(?:vm|base)-\d+-\S+'\"$"
 )
-"""The commands with which earlier releases made and removed a thin snapshot."""
+"""Kvorum's commands for a thin snapshot, as the archive may still have them."""
 
 
 def trimmer(uses_lvm: Callable[[], bool], settings: Source) -> Reconciler:
