@@ -243,8 +243,7 @@ def no_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def walk(seed: int, folder: Path) -> int:
     """Runs a walk and then one complete run of the job. Returns the number of completed runs."""
-    for name in ("states", "replicas"):
-        (folder / name).mkdir(parents=True)
+    (folder / "states").mkdir(parents=True)
     state = Walk(seed, folder)
     for _ in range(STEPS):
         if state.random.random() < 0.5:

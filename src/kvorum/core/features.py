@@ -45,6 +45,8 @@ class Feature(NamedTuple):
     """The first version of Kvorum that supports the feature, such as ``0.2``."""
 
 
+TODAYS_FORMS = Feature("forms-0.7", "A setting in its new form", "0.7")
+"""Once all nodes have it, none can go back, and ``kvorum.upgrade`` takes its last steps."""
 DISK_STATES = Feature("disk-states", "The history of a guest's disks", "0.5")
 API_QUIRKS = Feature("api-quirks", "The option 'api-quirks'", "0.5")
 DOTTED_VARIABLES = Feature("dotted-variables", "A variable with '.' or '-' in its name", "0.5")
@@ -64,6 +66,7 @@ SLEEP = Feature("sleep", "A node that sleeps", "0.6")
 FORWARD_RANGES = Feature("forward-ranges", "A forward of a range or of a TCP port above 32767", "0.6")
 SMALL_MTU = Feature("small-mtu", "A network with an MTU below 1280", "0.6")
 FEATURES = (
+    TODAYS_FORMS,
     FORWARD_RANGES,
     SMALL_MTU,
     SLEEP,

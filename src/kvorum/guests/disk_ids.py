@@ -42,9 +42,6 @@ class DiskId(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The random id. It is empty until the disk is first copied."""
     name: str = ""
     """The volume id in the disk's copies from before the ids. It is empty for a newer disk."""
-    node: str = ""
-    left: str = ""
-    """The target and the source of the disk's last move. Only Kvorum 0.3 wrote them (``records.legacy``)."""
 
     def matches(self, id: str, name: str) -> bool:
         """Returns whether a copy is of this disk. ``id`` is empty if the copy has only a ``name``."""

@@ -25,8 +25,8 @@ from kvorum.qemu.qmp import Monitor
 from kvorum.qemu.sync_nodes import Node, Part, raw
 from kvorum.storage.images.protocol import RbdAddress
 
-LOG_FILTER, LOG_VIEW = "log-filter-", "log-view-"
-"""The block nodes of a write-intent log, in a QEMU that Kvorum 0.5 has replicated. They end with the key."""
+_LOG_FILTER = "log-filter-"
+"""A block node that only a QEMU from before two upgrades can have. No reader can work around it."""
 _SWITCH = "sync-"
 _DEVICES = {"efidisk0": "/machine/system.flash1"}
 
@@ -127,8 +127,8 @@ async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping
             raise GuestError(
                 f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"
             )
-        if disk["node-name"].startswith(LOG_FILTER):
-            raise GuestError(f"{key} still has the write-intent log of Kvorum 0.5; stop and start the VM")
+        if disk["node-name"].startswith(_LOG_FILTER):
+            raise GuestError(f"{key} still has an outdated write-intent log; stop and start the VM")
         disks[key] = disk
     return disks
 

@@ -44,5 +44,5 @@ class DiskHost(Protocol):
     async def root_node(self, key: str) -> str:
         """Returns the block node that QEMU's commands for a disk's snapshots must name."""
 
-    async def keep_bitmaps(self, *, may_wait: bool) -> None:
-        """Have the ``PERIOD`` bitmaps read at QEMU's orderly end, for which QEMU ``may_wait``."""
+    async def keep_bitmaps(self) -> None:
+        """Have the ``PERIOD`` bitmaps read at QEMU's orderly end, for which QEMU may wait."""

@@ -177,12 +177,11 @@ class RunningGuest:
         """Returns a disk's block node, after removing its switch."""
         return await block_nodes.uncovered(self.monitor, key)
 
-    async def keep_bitmaps(self, *, may_wait: bool) -> None:
+    async def keep_bitmaps(self) -> None:
         """Let QEMU outlive its guest."""
         if not self._has_run:
             raise QmpLost(f"VM {self.vmid}: QEMU is ending")
-        if may_wait:
-            await self.monitor.execute("set-action", {"shutdown": "pause"})
+        await self.monitor.execute("set-action", {"shutdown": "pause"})
         self._keeps_bitmaps = True
 
     @property

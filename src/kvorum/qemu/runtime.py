@@ -70,24 +70,13 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     flag is set by a reset and by an incoming migration.
     """
     cpu: str = ""
-    """QEMU's ``-cpu`` argument. Records from older versions lack it; see ``with_cpu``."""
+    """QEMU's ``-cpu`` argument. The record of a very old QEMU lacks it; see ``with_cpu``."""
     only_disks: bool = False
     """Whether QEMU only receives the disks of a stopped guest that migrates. It never runs the guest."""
     paused_for_move: bool = False
     """Whether a disk move has paused the guest. Unlike ``needs_resume``, the resume needs quorum."""
     synchronous: bool = False
     """Whether the guest was started for a synchronous replica, or has had one since."""
-
-
-def decode_record(data: bytes) -> RunRecord:
-    """Decode the content of ``VMID.json``. Raises ``msgspec.MsgspecError``.
-
-    Records from older versions of Kvorum lack ``needs_thaw``. Their flag ``standing`` means that the guest
-    needs both a resume and a thaw.
-    """
-    fields = msgspec.json.decode(data, type=dict[str, object])
-    fields.setdefault("needs_thaw", fields.get("standing", False))
-    return msgspec.convert(fields, RunRecord)
 
 
 def rebuild_record(vmid: int, pid: int) -> RunRecord:
@@ -164,7 +153,7 @@ class RunFiles:
     def read(self, vmid: int) -> RunRecord | None:
         """Returns a guest's record, or ``None`` if it can't be read or the guest's QEMU has exited."""
         try:
-            record = decode_record(self.path(vmid, "json").read_bytes())
+            record = msgspec.json.decode(self.path(vmid, "json").read_bytes(), type=RunRecord)
         except (OSError, msgspec.MsgspecError):
             return None
         return record if start_time(record.pid) == record.started else None

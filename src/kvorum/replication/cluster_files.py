@@ -8,7 +8,7 @@ from kvorum.core.sections import Section
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.methods import checks
 from kvorum.replication.records import config as jobs
-from kvorum.replication.records import legacy, primary, verified
+from kvorum.replication.records import primary, verified
 from kvorum.replication.records.freshness import MARKS
 from kvorum.store.cluster_files import (
     ClusterFile,
@@ -62,7 +62,6 @@ FILES = (
         remove_node=lambda text, node: primary.without_node(text, node.name),
     ),
     ClusterFile(off_nodes.path("{node}")),
-    ClusterFile(f"{legacy.JOURNAL}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
     ClusterFile(f"{verified.FOLDER}/{{vmid}}"),
     ClusterFile(f"{MARKS}/{{vmid}}", rename_node=partial(rename_in_json, fields=("node",))),
 )

@@ -14,7 +14,6 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.spent_points import SpentPoints
-from kvorum.replication.jobs import doubts
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.verifier import Verifier
@@ -55,7 +54,7 @@ async def running(
     work = reconciler.running(
         tests.reconciler, sessions.reconciler, verifier.reconciler, spent.reconciler, inventory.reconciler,
         failovers.waker, keeper.waker, watch.points, watch.volumes, receiver.reserve_watch,
-        last_state_ids.publisher(store, last_states), doubts.downgrades(store),
+        last_state_ids.publisher(store, last_states),
     )  # fmt: skip
     async with AsyncExitStack() as stack:
         for service in (receiver, last_states, sender, tests, sessions):

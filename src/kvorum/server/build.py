@@ -44,7 +44,6 @@ from kvorum.container.console_log import ConsoleLogs
 from kvorum.container.mounted import MountedContainers
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.container.volumes import problems as volume_problems
-from kvorum.core.features import DISK_STATES
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
@@ -124,7 +123,7 @@ from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.qemu.runtime import RunFiles
-from kvorum.qemu.tracking.tracker import Tracker
+from kvorum.qemu.tracking import tracker
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.primary import FailoverClaims, PrimaryClaims
 from kvorum.server import components as late
@@ -142,11 +141,11 @@ from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import FileChecks
-from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.consoles import Consoles
+from kvorum.upgrade.service import Upgrade
 from kvorum.vm.machine.starter import QemuStarter
 from kvorum.vm.passthrough.host_devices import HostDevices
 
@@ -182,9 +181,14 @@ def build(
     """Create the services of one pvedaemon.
 
     ``other_nodes`` returns the connection to the other nodes. Its argument signs this node's calls.
+    Raises ``KvorumError`` if this node's files can't be migrated.
     """
     stale_files.remove_transfers(paths)
+    upgrade = Upgrade.begin(store, paths.state)  # first, because the services know only today's forms
+    store = upgrade.store
     base, tasks_part = _base(store, paths, machine, other_nodes)
+    base.services.add(Upgrade, upgrade)
+    base.claimants.extend(upgrade.claimants)
     services, storages, get = base.services, base.storages, base.services.get
     components = services.add(Components, Components(base, COMPONENTS))
     guests = _guarded_guests(base)
@@ -201,6 +205,7 @@ def build(
     lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
 
     parts = {
+        "upgrade": upgrade.running(),
         "tasks": tasks_part,
         "storage": storage_service.running(storages, store),
         "container volumes": services.get(ContainerVolumes).running(),
@@ -375,7 +380,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
         host_devices=add(HostDevices, host_devices),
         is_synchronous=lambda vmid: sync_job(base.store, vmid) is not None,
         card_filter=late.LateFilter(base.services),
-        tracker=Tracker(storages, state / "changes", lambda: node_versions(base.store).all_have(DISK_STATES)),
+        tracker=tracker.Tracker(storages, state / tracker.FOLDER),
     )
     manager: GuestManager = GuestManager(
         base.store,

@@ -255,8 +255,8 @@ def forecast(base: Base) -> None:
 @component(
     "replication", "operations.migration.copies", needs=["forecast"],
     records=[
-        "{state}/states", "{state}/replicas", "{state}/last-states", "{state}/primaries", "{state}/overlays",
-        "{state}/boot-tests", "{state}/unsaved-rollbacks", "{run}/replication",
+        "{state}/states", "{state}/primaries", "{state}/overlays", "{state}/boot-tests",
+        "{state}/unsaved-rollbacks", "{run}/replication",
     ],
 )  # fmt: skip
 def replication(base: Base) -> Part:

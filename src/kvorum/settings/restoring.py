@@ -45,6 +45,7 @@ from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.restore_marker import PAUSED, UNTIL
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.remote import report as report_on
+from kvorum.upgrade.service import Upgrade
 
 TASK = "settingsrestore"
 KEPT = "restored-settings.tar.gz"
@@ -207,6 +208,7 @@ class Restore:
             log.line(detail(line))
         await self._restore_own_files(log)
         await edit_files(self._store, self._commit, who=self._ctx.identity.name)
+        await self._ctx.service(Upgrade).migrate_store()
         log.line("the settings are back")
         await self._create_cluster(log)
         failed = []

@@ -61,7 +61,7 @@ async def daemon() -> AsyncIterator[ContainerVolumes]:
         FOLDER,
         lambda: "qemu-system-x86_64",
         lambda vmid: False,
-        Tracker(STORAGES, FOLDER.with_name("changes"), lambda: True),
+        Tracker(STORAGES, FOLDER.with_name("changes")),
     )
     async with volumes.running():
         yield volumes

@@ -121,7 +121,7 @@ def test_a_guest_needs_its_features_and_gains_none_on_the_target(machine: Vm) ->
         _, host = await attempt(text, needs)
         argument, source = await attempt(text + ",flags=-avx2;-aes", needs)
         argument = argument.replace(",-avx2,-aes", "")  # as on a source whose processor lacks both
-        cpu = processors.argument_on_target(config(text), argument, "kvm", source, own)
+        cpu = processors.argument_on_target(argument, source, own)
         _, target = await attempt(text, needs, cpu=cpu, incoming=True)
         return [
             sorted({"aes", "avx2", "kvm-pv-unhalt"} & default.features),

@@ -15,7 +15,7 @@ from kvorum.guests import disk_ids
 from kvorum.replication.copies import promotion
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
-from kvorum.replication.records import failover, legacy, primary
+from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.record import Role
 from kvorum.replication.transfer.source import Sender
@@ -297,44 +297,6 @@ async def test_a_replica_may_be_the_last_copy_while_the_node_of_the_primary_does
     three_nodes["n1"].service(Inventory).holding = AsyncMock(side_effect=KvorumError("it hangs"))
     with pytest.raises(KvorumError, match="node 'n1', which does not answer"):
         await three_nodes.run("DELETE", "/kvorum/copies/100", {"copy": "100-0", "node": "n2"})
-
-
-async def test_an_upgrade_does_not_trust_the_old_traces_of_a_guest_without_a_job(
-    three_nodes: ThreeNodes,
-) -> None:
-    store = three_nodes.store
-    await three_nodes.create(100, "n3", scsi0=LOCAL)
-    await store.write(disk_ids.path(100), '{"local:100/vm-100-disk-0.qcow2": {"id": "a", "node": "n1"}}')
-    assert legacy.derived(store, 100, None, has_copies=True).primary == "n3"
-
-
-async def test_the_copies_from_beside_an_older_node_stay_after_its_upgrade(
-    three_nodes: ThreeNodes,
-) -> None:
-    store, is_over = three_nodes.store, legacy.is_over
-    three_nodes.patch.setattr(legacy, "is_over", lambda store: False)
-    await replicated(three_nodes)
-    await three_nodes.run(
-        "POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1, "with-local-disks": 1}
-    )
-    await three_nodes.run_replication(100)
-    await three_nodes.write(100, 9)
-    await three_nodes["n2"].kill()
-    await three_nodes.take_over("n1")
-    await three_nodes["n2"].boot()
-    await three_nodes.run_replication(100)
-    await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
-    await until(lambda: failover.read(store, 100) is None)
-    assert not primary.history(store, 100).timelines
-
-    three_nodes.patch.setattr(legacy, "is_over", is_over)
-    await three_nodes["n2"].restart_daemon()
-    await until(
-        lambda: roles(three_nodes) == {"primary": "n1", "n2 100-0": Role.REPLICA, "n2 last-state": Role.KEPT}
-    )
-    await three_nodes.replicate(100, "n2")
-    _, state = await copies(three_nodes, ("replica", "n2"), ("last-state", "n2"))
-    assert (three_nodes.read(100), await content(three_nodes, state)) == (8, 9)
 
 
 async def test_a_doubt_outlasts_a_store_that_goes_back_and_the_deletion_of_the_job(

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import threading
-from typing import Any
 
-import msgspec
 import pytest
 from replica_bytes import MIB, content, image, pattern, start, write
 from small_storage import Target
@@ -13,7 +11,6 @@ from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.interface import Identity
 from kvorum.operations.rate import RateLimiter
-from kvorum.replication.transfer.target import Receiver
 from kvorum.storage.statistics import read_records
 
 JOB = {"id": "100-0", "type": "local", "target": "n2", "schedule": "2099-1-1"}
@@ -98,26 +95,3 @@ async def test_an_old_raw_disk_is_copied_for_the_replica_only_if_it_fits(
         with pytest.raises(TaskFailed, match="MiB are needed"):
             await cluster.run_replication(100)
     assert cluster.node_of(100) == "n2" and cluster["n1"].images() == old
-
-
-async def test_a_target_of_version_0_3_is_asked_for_nothing_new(three_nodes: ThreeNodes) -> None:
-    cluster, receiver = three_nodes, three_nodes["n2"].service(Receiver)
-    begin, asked = receiver.begin, list[str]()
-
-    async def old_begin(request: Any) -> Any:
-        ready = msgspec.structs.replace(await begin(request), space={})
-        asked.clear()
-        return ready
-
-    async def space(job: str) -> dict[str, object]:
-        asked.append(job)
-        return {}
-
-    cluster.patch.setattr("kvorum.storage.space.WATCH_S", 0.0)
-    cluster.patch.setattr("kvorum.storage.space.MIN_WATCH_S", 0.0)
-    cluster.patch.setattr(receiver, "begin", old_begin)
-    cluster.patch.setattr(receiver, "space", space)
-    await start(cluster)
-    await write(cluster, 1, 0)
-    await cluster.replicate(100, "n2")
-    assert await content(cluster) == pattern(1) and not asked

@@ -16,7 +16,6 @@ from three_nodes import DEADLINE_S, TaskFailed, until
 
 from kvorum.cli.output import ha as ha_output
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.delivery import Deliveries
@@ -74,15 +73,6 @@ async def test_a_session_outlives_a_run_that_leaves_snapshots_behind(
     await cluster.manage(100)
     await cluster["n1"].kill()
     await world.witness.sees_writes("n2")
-
-
-async def test_a_downgraded_source_loses_its_entry(world: World) -> None:
-    await world.start()
-    await world.cluster["n1"].kill()
-    assert world.state.loses_nothing
-    await world.cluster.store.write(version_file_path("n1"), render_version_file(Advertised("0.3.0", ())))
-    await until(lambda: not world.session)
-    assert not world.state.loses_nothing and not world.state.unchanged_until
 
 
 async def test_a_changed_tpm_and_efi_disk_reach_the_replica_within_the_session(world: World) -> None:

@@ -12,8 +12,7 @@ from driven_clock import elapse
 from sync_world import JOB, KEYS, World, unanswered_store, world_fixture  # noqa: F401
 from three_nodes import until
 
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import Advertised, render_version_file, version_file_path
+from kvorum.core.errors import ParameterError
 from kvorum.ha import closing
 from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
@@ -118,17 +117,12 @@ async def test_the_mode_is_refused_or_explained_where_it_cannot_keep_its_promise
     cluster, store = world.cluster, world.cluster.store
     await world.create()
     await world.operate("POST", "status/start")
-    membership, path = store.membership, version_file_path("n3")
+    membership = store.membership
     heavy = [msgspec.structs.replace(each, votes=1 + (each.name == "n2")) for each in membership.members]
     store.set_membership(msgspec.structs.replace(membership, members=tuple(heavy)))
     with pytest.raises(ParameterError, match="no quorum without node n2"):
         await world.add_job()
     store.set_membership(membership)
-    await cluster["n3"].kill()
-    await store.write(path, render_version_file(Advertised("0.3.0", ())))
-    with pytest.raises(KvorumError, match=r"needs Kvorum 0\.5"):
-        await world.add_job()
-    await cluster["n3"].boot()
 
     assert any("qm reboot 100" in warning for warning in await world.add_job())
     with pytest.raises(ParameterError, match="only one synchronous job"):

@@ -25,7 +25,7 @@ from kvorum.guests.gate import Operation
 from kvorum.guests.vm_config import VmConfig
 from kvorum.operations.snapshots import memory, quiesce
 from kvorum.operations.snapshots.quiesce import resume_if_left_paused
-from kvorum.qemu.runtime import decode_record
+from kvorum.qemu.runtime import RunRecord
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory import copied_snapshots
 from kvorum.storage.kinds.directory import storage as directory
@@ -424,7 +424,9 @@ async def fail_to_thaw(root: Path) -> tuple[World, Agent]:
 def restart(world: World, agent: Agent) -> Node:
     """Returns a new daemon that knows the guest only from its stored run record."""
     node = Node("n1", world.root / "node", world.store, FACTS)
-    world.qemu.record = decode_record(node.manager.starter.files.path(100, "json").read_bytes())
+    world.qemu.record = msgspec.json.decode(
+        node.manager.starter.files.path(100, "json").read_bytes(), type=RunRecord
+    )
     node.manager._running[100] = world.qemu  # type: ignore[assignment]
     node.manager._agents[100] = agent  # type: ignore[assignment]
     return node

@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
-import msgspec
 import pytest
+from failover_records import with_failover
 from guests_world import Lines
 from memory_store import MemoryStore
 from skips import needs_qemu
@@ -21,15 +21,16 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.methods import copies, points
-from kvorum.replication.records import contents, failover, legacy, primary
+from kvorum.replication.records import contents, failover, primary
 from kvorum.replication.records.config import jobs
+from kvorum.replication.records.numbering import Numbering
 from kvorum.replication.records.record import Failover, Record
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.server import pvedaemon
 from kvorum.server.ha_guests import NodeGuests
 from kvorum.storage import Storages
-from kvorum.store import Write
+from kvorum.store import Edit, Write
 
 MIB = 1 << 20
 
@@ -37,10 +38,15 @@ MIB = 1 << 20
 @pytest.fixture(autouse=True)
 def replicates_to_itself(monkeypatch: pytest.MonkeyPatch) -> None:
     """The only node is both ends of the job, which the record of copies would forbid."""
-    monkeypatch.setattr(
-        primary, "_write", lambda edit, vmid, new, _: legacy.write_journal(edit, vmid, new.failovers)
-    )
-    monkeypatch.setattr(legacy, "is_over", lambda store: False)
+
+    def write_only_failovers(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
+        if record.failovers:
+            primary.write(edit, vmid, Record(record.primary, failovers=record.failovers))
+        else:
+            edit.delete(primary.path(vmid))
+
+    monkeypatch.setattr(primary, "_write_if_needed", write_only_failovers)
+    monkeypatch.setattr(Numbering, "begin", AsyncMock(return_value=None))
     monkeypatch.setattr(primary, "begin", AsyncMock(return_value=None))
     monkeypatch.setattr(Record, "check_run", Mock())
     monkeypatch.setattr(CopyKeeper, "settle", AsyncMock())
@@ -116,8 +122,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
             vmid=100, job="100-0", source="n2", target="n1", at=sent.at, lost_s=1.0, guest=needs.guest,
             volumes=needs.disks,
         )  # fmt: skip
-        write = Write(legacy.journal_path(100), msgspec.json.encode(record))
-        await store.transact([Write.of(path, f"lock: rollback\n{text}"), write])
+        await store.transact([Write.of(path, f"lock: rollback\n{text}"), with_failover(record)])
         await services.get(NodeGuests).start(100, Lines())
         try:
             disk = services.get(GuestManager).require_running(100).config.disks["scsi0"]

@@ -17,6 +17,7 @@ import msgspec
 import pytest
 from built import services_in
 from depth import SOAK
+from failover_records import with_failover
 from memory_store import MemoryStore
 from plain_containers import create, needs_mounts
 from three_nodes import TaskFailed, ThreeNodes, until
@@ -35,7 +36,7 @@ from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, P
 from kvorum.operations.volumes.unfinished import Note, Unfinished
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.survey import KeptCopy
-from kvorum.replication.records import legacy, primary
+from kvorum.replication.records import primary
 from kvorum.replication.records.index import Index, LastState
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import Replica
@@ -421,10 +422,10 @@ async def failed_over(case: Case) -> AsyncIterator[None]:
     )  # fmt: skip
     record, guest = msgspec.structs.replace(record, untidy=True), config_path("gone", record.vmid)
     await case.cluster.store.write(guest, "memory: 32\n")  # on a node that does not end the failover
-    await case.cluster.store.write(legacy.journal_path(record.vmid), msgspec.json.encode(record).decode())
+    await case.cluster.store.transact([with_failover(record)])
     yield
     store = case.cluster.store
-    await store.transact([Delete(path) for path in (*primary.paths(record.vmid), guest) if store.read(path)])
+    await store.transact([Delete(path) for path in (primary.path(record.vmid), guest) if store.read(path)])
 
 
 @contextlib.asynccontextmanager

@@ -39,22 +39,19 @@ def test_a_hyper_v_feature_goes_with_the_feature_that_it_needs() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "accelerator", "argument"),
+    ("argument", "accelerator"),
     [
-        ("cpu: kvm64", "tcg", "kvm64"),
-        ("cpu: host,phys-bits=host", "tcg", "max,host-phys-bits=on"),
-        ("cpu: host,hidden=1,phys-bits=39,level=20", "kvm", "host,kvm=off,phys-bits=39,level=20"),
-        ("", "kvm", "qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,+aes,enforce"),
-        (
-            "cpu: EPYC\nostype: win10",
-            "kvm",
-            "EPYC,hv-relaxed,hv-vapic,hv-spinlocks=0x1fff,hv-time,hv-vpindex,hv-runtime,hv-synic,hv-stimer,"
-            "hv-tlbflush,hv-ipi,hv-frequencies,enforce",
-        ),
+        ("kvm64", "tcg"),
+        ("max,host-phys-bits=on", "tcg"),
+        ("host,kvm=off,phys-bits=39,level=20", "kvm"),
+        ("qemu64,+cx16,+lahf-lm,+popcnt,+pni,+sse4.1,+sse4.2,+ssse3,+aes,enforce", "kvm"),
+        ("EPYC,hv-relaxed,hv-vapic,hv-spinlocks=0x1fff,hv-time,hv-ipi,hv-frequencies,enforce", "kvm"),
     ],
-)  # fmt: skip
-def test_the_old_argument_is_that_of_version_0_2(text: str, accelerator: str, argument: str) -> None:
-    assert cpu.old_cpu_argument(config(text), accelerator) == argument
+)
+def test_the_argument_of_the_oldest_saved_memory_tells_its_accelerator(
+    argument: str, accelerator: str
+) -> None:
+    assert cpu.accelerator_of(argument) == accelerator
 
 
 @pytest.mark.parametrize("accelerator", ["kvm", "tcg"])
@@ -64,8 +61,6 @@ def test_an_argument_tells_its_accelerator(accelerator: str) -> None:
     for name, option, ostype in itertools.product(types, options, ("l26", "win11")):
         guest = config(f"cpu: {name}{option}\nostype: {ostype}")
         assert cpu.accelerator_of(cpu.cpu_argument(guest, accelerator, 46)) == accelerator
-        if (name, accelerator) != ("max", "kvm"):  # version 0.2 wrote the same argument for both
-            assert cpu.accelerator_of(cpu.old_cpu_argument(guest, accelerator)) == accelerator
 
 
 @pytest.mark.parametrize(

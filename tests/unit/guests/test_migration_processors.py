@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.fit import Node, Offer, Run, Way
 from kvorum.guests.processor import Processor
 from kvorum.guests.vm_config import VmConfig
@@ -63,7 +64,12 @@ def test_a_node_without_kvm_is_refused_with_its_reason() -> None:
 def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None:
     config = VmConfig.parse(100, "cpu: host\n")
     at_first = cpu_argument(config, "kvm", OLD.address_bits)
-    moved = processors.argument_on_target(config, at_first, "kvm", OLD, NEW)
+    moved = processors.argument_on_target(at_first, OLD, NEW)
     assert moved == "host,host-phys-bits=on,host-phys-bits-limit=39,-avx,-avx2"
     assert processors.needs(config, moved, V2, NEW) == OLD
-    assert processors.argument_on_target(config, moved, "kvm", OLD, NEW) == moved
+    assert processors.argument_on_target(moved, OLD, NEW) == moved
+
+
+def test_a_guest_whose_cpu_is_unknown_does_not_arrive() -> None:
+    with pytest.raises(GuestError, match="exact CPU is unknown"):
+        processors.argument_on_target("", None, NEW)

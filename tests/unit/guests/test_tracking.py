@@ -1,6 +1,5 @@
 """Tests the record of a disk's changes, and the files of bitmaps."""
 
-import json
 import random
 import subprocess
 
@@ -67,19 +66,6 @@ def test_a_point_that_is_taken_for_equal_inherits_what_is_unknown():
     assert track.crashed().read(reading).since == {}
 
 
-async def test_a_record_of_version_0_5_keeps_its_exact_changes_and_nothing_from_a_log(tmp_path):
-    exact = {"packed": BlockSet(5).pack()}
-    guess = {**exact, "is_estimate": True}
-    since = {f"{JOB}.1": guess, "snapshot.one": guess, "backup-nas.1": exact}
-    (folder := tmp_path / "100").mkdir()
-    track = {"volume": "v", "since": since, "period": "period-1", "log": "0a-scsi0"}
-    (folder / "record.json").write_text(json.dumps({"disks": {"scsi0": track}}))
-    (folder / "0a-scsi0").touch()
-    found = (await Tracker(None, tmp_path, bool).record(100)).disks["scsi0"]
-    assert (found.since, found.lost) == ({"backup-nas.1": Changes(**exact)}, (JOB,))
-    assert [path.name for path in folder.iterdir()] == ["record.json"]
-
-
 def test_a_node_that_does_not_know_the_replicas_point_has_gone_back():
     record = Record()
     for number in range(100):
@@ -109,7 +95,7 @@ def test_samples_tell_older_content_from_newer(found, period, has_gone_back):
 async def test_a_damaged_record_knows_nothing(tmp_path, text):
     (tmp_path / "100").mkdir()
     (tmp_path / "100/record.json").write_text(text)
-    assert await Tracker(None, tmp_path, bool).record(100) == Record()
+    assert await Tracker(None, tmp_path).record(100) == Record()
 
 
 @needs_qemu

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 from built import services_in
+from failover_records import with_failover
 from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything
@@ -23,7 +24,7 @@ from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
-from kvorum.replication.records import failover, legacy
+from kvorum.replication.records import failover
 from kvorum.replication.records.record import Failover
 from kvorum.store import Member, Membership
 from kvorum.tasks import TaskRecord
@@ -186,15 +187,15 @@ async def test_status_shows_the_data_loss_of_a_guest_that_started_from_its_repli
     await api("POST", "resources", sid="100")
     record = Failover(vmid=100, job="100-0", source="n2", target="n1", at=1_700_000_000.0, lost_s=12.4)
     for untrue in (record, msgspec.structs.replace(record, settled=True, guest="of an earlier VM 100")):
-        await api.store.write(legacy.journal_path(100), msgspec.json.encode(untrue))
+        await api.store.transact([with_failover(untrue)])
         assert not any("kvorum-failover" in row for row in await api("GET", "status/current"))
     record = msgspec.structs.replace(record, settled=True)
-    await api.store.write(legacy.journal_path(100), msgspec.json.encode(record))
+    await api.store.transact([with_failover(record)])
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"] == {"node": "n2", "point": 1_700_000_000, "lost": 12.4}
     damaged = msgspec.structs.replace(record, damaged=True)
     assert failover.fingerprint(damaged) == failover.fingerprint(record)
-    await api.store.write(legacy.journal_path(100), msgspec.json.encode(damaged))
+    await api.store.transact([with_failover(damaged)])
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"]["damaged"]
 

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
+from failover_records import with_failover
 from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict
@@ -21,7 +22,7 @@ from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts, Lock, Takeover
 from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import Disarm, ManagerStatus, Node, NodeState, Request, Resource, State, Status
-from kvorum.replication.records import announcement, contents, failover, legacy, primary
+from kvorum.replication.records import announcement, contents, failover, primary
 from kvorum.replication.records.contents import Announced
 from kvorum.replication.records.record import Failover
 from kvorum.store import MakeDirectory, Operation, Rename, Write
@@ -156,7 +157,7 @@ async def test_a_guest_whose_new_node_fails_before_the_start_can_still_return_to
         [
             Rename(FROM, TO),
             Write.of(TO, f"lock: {failover.LOCK}\n{text}"),
-            Write(legacy.journal_path(100), msgspec.json.encode(first)),
+            with_failover(first),
         ]
     )
     file = store.read(TO)

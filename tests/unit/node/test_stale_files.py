@@ -28,7 +28,7 @@ NEEDED = {
     f"{USED}/data/00/pack": 999,
     f"{USED}/snapshots/00/new": 29,
     "state/scratch/tmpnew": 29,
-    "state/last-states/101.json": 999,
+    "state/states/101.json": 999,
     "state/vz/dump/vzdump-qemu-101-2020_01_01-00_00_00.log": 999,
 }
 

@@ -8,7 +8,7 @@ from memory_store import MemoryStore
 
 from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
-from kvorum.replication.records import announcement, contents, failover, legacy
+from kvorum.replication.records import announcement, contents, failover, primary
 from kvorum.replication.records.age_limit import is_too_old
 from kvorum.replication.records.freshness import Freshness, Mark, Neglect, Unusable
 from kvorum.replication.records.freshness_reader import (
@@ -150,6 +150,6 @@ async def test_a_mark_with_an_impossible_time_counts_for_nothing(until: str) -> 
 
 async def test_records_that_are_not_utf8_count_as_missing() -> None:
     store = MemoryStore("n1")
-    for path in (mark_path(100), legacy.journal_path(100)):
+    for path in (mark_path(100), primary.path(100)):
         await store.transact([Write(path, b'{"node": "\xe4", "job": "\xe4"}')])
     assert read_mark(store, 100) is None and failover.read(store, 100) is None

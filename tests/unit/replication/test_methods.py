@@ -68,12 +68,14 @@ def text(ctx: Context) -> str:
 
 async def test_a_job_is_added_changed_and_removed(ctx: Context) -> None:
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="*:*:0/5", rate=10))
-    assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\trate 10\n"
+    assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\trate 10\n\tfreeze 0\n"
     (row,) = await job_list.replication_jobs(ctx, NoParameters())
     assert (row["guest"], row["jobnum"], row["rate"]) == (100, 0, 10)
     digest = str((await job_list.replication_job(ctx, ReplicationId(id="100-0")))["digest"])
     await jobs.update(ctx, UpdateParameters(id="100-0", disable=True, delete="rate", digest=digest))
-    assert text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\tdisable 1\n"
+    assert (
+        text(ctx) == "local: 100-0\n\ttarget n2\n\tsource n1\n\tschedule *:*:0/5\n\tfreeze 0\n\tdisable 1\n"
+    )
     with pytest.raises(Conflict):
         await jobs.update(ctx, UpdateParameters(id="100-0", comment="late", digest=digest))
     await jobs.update(ctx, UpdateParameters(id="100-0", disable=False))
@@ -319,7 +321,7 @@ async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
 
     monkeypatch.setattr(ctx.store, "transact", racing_write)
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
-    assert text(ctx) == f"{other}\nlocal: 100-0\n\ttarget n2\n\tsource n1\n"
+    assert text(ctx) == f"{other}\nlocal: 100-0\n\ttarget n2\n\tsource n1\n\tfreeze 0\n"
 
 
 async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
 from kvorum.replication.copies import off_nodes
 from kvorum.store import Member, Membership
 
@@ -18,10 +17,7 @@ def members(*names: str, offline: str = "") -> Membership:
 @pytest.fixture
 async def store() -> MemoryStore:
     """A cluster whose node n3 is offline."""
-    store = MemoryStore("n1", members("n1", "n2", "n3", offline="n3"))
-    for node in store.membership.nodes:
-        await store.write(version_file_path(node), render_version_file(own_advertised("0.3.0")))
-    return store
+    return MemoryStore("n1", members("n1", "n2", "n3", offline="n3"))
 
 
 async def test_a_confirmation_ends_when_the_node_is_back(store: MemoryStore) -> None:
@@ -46,8 +42,3 @@ async def test_a_removed_node_counts_as_off(store: MemoryStore) -> None:
 async def test_a_damaged_or_unrelated_record_proves_nothing(store: MemoryStore, data: bytes) -> None:
     await store.write(off_nodes.path("n3"), data)
     assert off_nodes.may_run(store, 100) == ["n3"]
-
-
-async def test_no_record_is_written_while_a_node_would_not_delete_it(store: MemoryStore) -> None:
-    await store.write(version_file_path("n3"), render_version_file(Advertised("0.2.0", ())))
-    assert off_nodes.writes(store, "n3", whole=True, guests=()) == []

@@ -1,34 +1,21 @@
-"""Tests the ids of states, and that what earlier releases have stored keeps every copy."""
+"""Tests the ids of states."""
 
 from __future__ import annotations
 
-import json
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.guests import disk_ids
 from kvorum.replication.copies.problems import find_problems
 from kvorum.replication.copies.survey import Holding, KeptCopy, Survey
-from kvorum.replication.records import failover, legacy, primary
+from kvorum.replication.records import primary
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.numbering import Numbering
-from kvorum.replication.records.primary import FailoverClaims
-from kvorum.replication.records.record import Copy, Record, Role, Sync
-from kvorum.replication.records.replica import Point, Replica
+from kvorum.replication.records.record import Copy, Role, Sync
 from kvorum.replication.records.states import MAX_TIMELINES, History, Relation, relation
 
 DISK = "local:100/vm-100-disk-0.qcow2"
-ENTRY = {"vmid": 100, "job": "100-0", "lost_s": 5.0, "settled": True, "volumes": {"scsi0": DISK}}
-JOURNAL = ENTRY | {
-    "source": "n3", "target": "n2", "at": 60.0, "untidy": True,
-    "earlier": [ENTRY | {"source": "n1", "target": "n3", "at": 50.0, "earlier": []}],
-}  # fmt: skip
-RECORD = """{"primary":"n2","epoch":4,"copies":[
-{"node":"n1","name":"100-0","role":"kept","shared_until":50.0},
-{"node":"n1","name":"last-state-19700101-000055","role":"kept"},
-{"node":"n3","name":"last-state-19700101-000105","role":"kept"}]}"""
 
 
 async def store_with(owner: str, target: str) -> MemoryStore:
@@ -36,48 +23,6 @@ async def store_with(owner: str, target: str) -> MemoryStore:
     await store.write(f"nodes/{owner}/qemu-server/100.conf", f"scsi0: {DISK}\n")
     await store.write("replication.cfg", f"local: 100-0\n\ttarget {target}\n\tsource {owner}\n")
     return store
-
-
-def replica(at: float, session: str = "") -> Replica:
-    point = Point(id="a", at=at, disks={"scsi0": DISK}, ids={"scsi0": "old"}, session=session)
-    return Replica(job="100-0", vmid=100, guest="", points=(point,), all_volumes=(DISK,))
-
-
-@pytest.mark.parametrize("is_over", [False, True], ids=["beside 0.4", "upgraded"])
-@pytest.mark.parametrize("release", ["0.3", "0.4"])
-async def test_what_a_release_has_stored_keeps_every_copy(
-    release: str, is_over: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(legacy, "is_over", lambda store: is_over)
-    store = await store_with("n2", "n1")
-    await store.write(legacy.journal_path(100), json.dumps(JOURNAL))
-    if release == "0.4":
-        await store.write(primary.path(100), RECORD)
-    for _ in ("as stored", "rewritten"):
-        names = [copy.name for copy in primary.read(store, 100).copies]
-        assert names == [copy["name"] for copy in json.loads(RECORD)["copies"]]
-        assert [each.source for each in failover.of(store, 100)] == ["n3", "n1"]
-        assert [claim.name for claim in await FailoverClaims(store).claims(())] == [DISK]
-        assert primary.is_unique(store, replica(51)) and primary.is_unique(store, replica(40, "session"))
-        assert not primary.is_unique(store, replica(50))
-        assert primary.is_promoted(store, replica(40)) and not primary.is_promoted(store, replica(70))
-        await primary.update(store, 100, Record.tidied)
-    journal = store.read(legacy.journal_path(100))
-    assert bool(primary.stored(store, 100).failovers) == (journal is None) == is_over
-    assert is_over or json.loads(journal.data)["earlier"][0]["source"] == "n1"
-
-
-async def test_beside_0_4_states_get_no_ids_and_a_doubt_ends_those_of_the_disks(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(legacy, "is_over", lambda store: False)
-    store = await store_with("n1", "n2")
-    await store.write(disk_ids.path(100), json.dumps({DISK: {"id": "old"}}))
-    assert await Numbering(store).begin(100) is None
-    await primary.doubt(store, 100)
-    entry = primary.stored(store, 100).find("n2", "100-0")
-    assert (entry.role, entry.shared_until, disk_ids.read(store, 100)) == (Role.KEPT, 0, {})
-    assert legacy.relation(entry, replica(1), ["old"]) is Relation.UNKNOWN
 
 
 async def test_no_id_repeats_after_a_restart_a_store_that_goes_back_or_a_doubt() -> None:

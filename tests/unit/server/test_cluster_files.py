@@ -40,7 +40,6 @@ EXAMPLES = {
     "backup-pins.json": '{"local/n1":["qemu-300-20260301-020000"]}',
     "replication.cfg": f"{NOTE}local: 100-0\n\tsource n1\n\ttarget n2\n\n"
     "local: 200-0\n\tsource n2\n\ttarget n1\n",
-    "ha/failover/{vmid}": '{"vmid":100,"job":"100-0","source":"n2","target":"n1"}',
     "copies/{vmid}": '{"primary":"n1","copies":[{"node":"n2","name":"100-0","role":"replica"}]}',
     "verified/{vmid}": '{"100-0":{"since":1.5}}',
     "replicated/{vmid}": '{"node":"n2","points":{"100-0":1.5}}',

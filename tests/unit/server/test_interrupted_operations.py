@@ -25,6 +25,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.replication.records import failover
 from kvorum.server.build import Daemon
 
 CONF = "nodes/n1/qemu-server/100.conf"
@@ -160,16 +161,15 @@ async def test_what_cannot_be_finished_is_kept_and_stays_listed(tmp_path: Path, 
 
 async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended(tmp_path: Path) -> None:
     hurry(20)
-    left = Left(
-        "the failover of VM 100", "lock: rollback\n", store=JOB | {"ha/failover/100": json.dumps(FAILOVER)}
-    )
+    record = json.dumps({"primary": "n2", "failovers": [FAILOVER]})
+    left = Left("the failover of VM 100", "lock: rollback\n", store=JOB | {"copies/100": record})
     daemon, store = await restarted(tmp_path, left)
     leftovers, log = daemon.services.get(Leftovers), Lines()
     (listed,) = await leftovers.find()
     assert left.says in listed.why
     await leftovers.clean(log)
     assert "has ended without its replica" in log.text
-    assert not is_locked(store) and not store.names("ha/failover") and await leftovers.find() == []
+    assert not is_locked(store) and not failover.of(store, 100) and await leftovers.find() == []
 
 
 async def test_the_clean_up_of_a_busy_guest_is_tried_again(tmp_path: Path) -> None:

@@ -115,7 +115,7 @@ class Server:
         """Returns a volume's top node."""
         return top_node(key)
 
-    async def keep_bitmaps(self, *, may_wait: bool) -> None:
+    async def keep_bitmaps(self) -> None:
         """This QEMU always outlives its container."""
 
     async def last_bitmaps(self) -> dict[str, BlockSet]:

@@ -389,7 +389,7 @@ class Crm:
                     configs[decision.sid][1], decision, self._ran_until(decision.sid, decision.source)
                 )
                 operations += replica_operations
-                expected.update(primary.paths(vmid_of(decision.sid)))
+                expected.add(primary.path(vmid_of(decision.sid)))
         operations += self._off_records(decisions)
         fenced = [each for each in decisions.takeovers if each.sid in configs and not each.is_damaged]
         operations += map(takeover.permit, fenced)

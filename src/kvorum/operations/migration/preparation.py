@@ -229,9 +229,7 @@ class Preparation:
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages, self._manager.store).write(config, key)
-        cpu = processors.argument_on_target(
-            config, request.cpu, request.accelerator, request.processor, starter.facts.processor
-        )
+        cpu = processors.argument_on_target(request.cpu, request.processor, starter.facts.processor)
         exact = {*copied_attached(request), *(request.turn.disks if request.turn else ())}
         saving = asyncio.create_task(asyncio.to_thread(session.save))
         try:

@@ -25,15 +25,12 @@ def needs(config: VmConfig, argument: str, features: frozenset[str], own: Proces
     return Processor(features & own.features, min(bits, own.address_bits))
 
 
-def argument_on_target(
-    config: VmConfig, argument: str, accelerator: str, needed: Processor | None, own: Processor
-) -> str:
+def argument_on_target(argument: str, needed: Processor | None, own: Processor) -> str:
     """Returns the ``-cpu`` argument that gives an arriving guest the CPU that it has on the source.
 
-    ``argument`` is empty if the source could not read it from a QEMU that Kvorum 0.2 or 0.1 has started.
+    Raises ``GuestError`` if the source does not know its ``argument``.
     """
-    if not argument:
-        return cpu.old_cpu_argument(config, accelerator)
+    cpu.check_known(argument)
     if needed is None or not cpu.follows_host(argument):
         return argument
     return cpu.without_features(argument, own.features - needed.features)

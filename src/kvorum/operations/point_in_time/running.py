@@ -34,7 +34,6 @@ from kvorum.core.guest_errors import GuestError, QmpRefused
 from kvorum.operations.point_in_time.scratch import Files
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes, nbd_server
-from kvorum.qemu.block_nodes import LOG_FILTER, LOG_VIEW
 from kvorum.qemu.dirty_bitmaps import adding, recording
 from kvorum.qemu.disk_host import Command, DiskHost
 from kvorum.qemu.disks import fd_set
@@ -235,12 +234,6 @@ async def end(guest: DiskHost, layers: Collection[Layer], server: Path) -> None:
             await _end_exports(guest, layer, nodes, server)
             await _remove_nodes(guest, layer, nodes)
             nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
-    if logs := [name for name in nodes if name.startswith(LOG_FILTER)]:
-        keys = [name.rpartition("-")[2] for name in await guest.used_nodes() if name in logs]
-        bypasses = [guest.using(key, block_nodes.base_node(nodes, key)) for key in keys]
-        # The views go first, because a filter with a parent shares its child with no other writer.
-        views, filters = _delete_commands(nodes, LOG_VIEW), _delete_commands(nodes, LOG_FILTER)
-        await _execute(guest.monitor, [*views, *bypasses, *filters])
 
 
 async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], server: Path) -> None:
@@ -268,10 +261,10 @@ async def _remove_nodes(guest: DiskHost, layer: Layer, nodes: Collection[str]) -
         if key in on_top:
             lower = layer.other.filter + key
             is_stacked = layer.link + key in nodes and lower in nodes
-            below = lower if is_stacked else _base_node(nodes, key)
+            below = lower if is_stacked else block_nodes.base_node(nodes, key)
             commands.append(guest.using(key, below))
         elif layer.other.link + key in nodes:
-            link = _link(layer.other, key, _base_node(nodes, key))
+            link = _link(layer.other, key, block_nodes.base_node(nodes, key))
             commands.append(("blockdev-reopen", {"options": [link]}))
     for prefix in (layer.filter, layer.link, layer.scratch):
         commands += _delete_commands(nodes, prefix)
@@ -330,12 +323,6 @@ async def _execute(monitor: Monitor, commands: Sequence[Command]) -> None:
 
 def _delete_commands(nodes: Collection[str], prefix: str) -> list[Command]:
     return [("blockdev-del", {"node-name": name}) for name in nodes if name.startswith(prefix)]
-
-
-def _base_node(nodes: Collection[str], key: str) -> str:
-    """Returns the block node on which the lowest filter lies: the disk's log, its switch, or the disk."""
-    logs = (name for name in nodes if name.startswith(LOG_FILTER) and name.endswith(f"-{key}"))
-    return next(logs, "") or block_nodes.base_node(nodes, key)
 
 
 async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *commands: Command) -> None:

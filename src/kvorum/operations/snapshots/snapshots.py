@@ -196,7 +196,7 @@ class Snapshots:
                 f"memory saved in {time.monotonic() - started_at:.1f} s; the VM was paused for "
                 f"{(time.monotonic() - paused_at) * 1000:.0f} ms of it"
             )
-        return state_settings(saved.id, guest, config)
+        return state_settings(saved.id, guest)
 
     # Rolling back
 

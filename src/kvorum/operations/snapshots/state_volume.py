@@ -21,7 +21,7 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kind import OnReserve
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.vm.machine.cpu import old_cpu_argument
+from kvorum.vm.machine.cpu import check_known
 
 SPARE_MIB = 256
 """The extra space in a memory volume, for the state of the guest's devices and display."""
@@ -63,18 +63,19 @@ async def make_state(
 @contextlib.asynccontextmanager
 async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[MemorySaver]:
     """Yield a ``MemorySaver`` for the guest's memory, and always reset QEMU's migration state afterwards."""
+    check_known(guest.record.cpu)
     try:
         yield MemorySaver(guest.monitor, log)
     finally:
         await run_to_completion(warn_on_error(retry_qmp(lambda: memory.cancel_and_reset(guest.monitor)), log))
 
 
-def state_settings(volume: VolumeId, guest: RunningGuest, config: VmConfig) -> dict[str, str]:
+def state_settings(volume: VolumeId, guest: RunningGuest) -> dict[str, str]:
     """Returns the settings for loading saved memory: the volume, the machine type and the CPU model."""
     return {
         "vmstate": str(volume),
         "runningmachine": guest.record.machine,
-        "runningcpu": guest.record.cpu or old_cpu_argument(config, guest.record.accelerator),
+        "runningcpu": guest.record.cpu,
     }
 
 

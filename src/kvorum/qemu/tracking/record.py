@@ -46,8 +46,6 @@ class Changes(msgspec.Struct, frozen=True, omit_defaults=True):
     """The blocks that may have changed since a base."""
 
     packed: str = ""
-    is_estimate: bool = False
-    """Only in records of Kvorum 0.5: whether they are from a write-intent log, which may lack some."""
 
     @property
     def blocks(self) -> BlockSet:
@@ -75,7 +73,7 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def readers(self) -> set[str]:
         """The replication jobs and the backups that read the disk."""
-        return {*map(_reader_of, self.since), *self.lost} - {SNAPSHOT}
+        return {*map(reader_of, self.since), *self.lost} - {SNAPSHOT}
 
     @property
     def is_replicated(self) -> bool:
@@ -93,20 +91,16 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def losing(self, readers: Set[str]) -> Track:
         """Returns the track of a disk that these readers must read in full."""
-        after = self.keeping(lambda name: _reader_of(name) not in readers)
+        after = self.keeping(lambda name: reader_of(name) not in readers)
         return replace(after, lost=tuple(sorted({*self.lost, *readers} - {SNAPSHOT})))
 
     def crashed(self) -> Track:
         """Returns the track of a disk whose last writes are unknown."""
         return replace(self.losing({*self.readers, SNAPSHOT}), samples={})
 
-    def without_estimates(self) -> Track:
-        """Returns the track without the bases that Kvorum 0.5 has recovered from a write-intent log."""
-        return self.losing({_reader_of(name) for name, each in self.since.items() if each.is_estimate})
-
     def without_reader(self, reader: str, but: Collection[str] = ()) -> Track:
         """Returns the track that knows nothing of a reader, except for the bases ``but``."""
-        after = self.keeping(lambda name: name in but or _reader_of(name) != reader)
+        after = self.keeping(lambda name: name in but or reader_of(name) != reader)
         return replace(after, lost=tuple(each for each in self.lost if each != reader))
 
     def keeping(self, is_wanted: Callable[[str], bool]) -> Track:
@@ -133,7 +127,7 @@ class Track(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return after.keeping(lambda each: each not in oldest)
 
     def _bases_of(self, reader: str) -> list[str]:
-        return [name for name in self.since if _reader_of(name) == reader]
+        return [name for name in self.since if reader_of(name) == reader]
 
     def contradicts(self, found: Mapping[int, str]) -> bool:
         """Returns whether a closed volume with these digests at the samples' offsets has gone back in time.
@@ -192,5 +186,6 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return replace(self, disks={key: track for key, track in self.disks.items() if track.readers})
 
 
-def _reader_of(base: str) -> str:
+def reader_of(base: str) -> str:
+    """Returns the reader to which a base belongs."""
     return base.rpartition(".")[0]  # a storage's name may have dots, unlike that of a point or a snapshot

@@ -36,7 +36,9 @@ log = logging.getLogger(__name__)
 STORAGE_S = 30.0
 CLOSING_S = 5.0
 """How long a guest's end waits for its storage, which may be the cause of that end."""
-_RECORD = "record.json"
+FOLDER = "changes"
+"""The tracker's folder in a node's state folder."""
+RECORD = "record.json"
 _FAILURES = (KvorumError, OSError, ValueError)
 
 Volumes = Mapping[str, str]
@@ -46,9 +48,9 @@ Volumes = Mapping[str, str]
 class Tracker:
     """Each guest has a folder with its record."""
 
-    def __init__(self, storages: Storages, folder: Path, is_upgraded: Callable[[], bool]) -> None:
-        """``is_upgraded`` says that no node can return to Kvorum 0.4, which can't handle our QEMUs."""
-        self._storages, self._folder, self._is_upgraded = storages, folder, is_upgraded
+    def __init__(self, storages: Storages, folder: Path) -> None:
+        self._storages = storages
+        self._folder = folder
         self._records: dict[int, Record] = {}
         self._locks = KeyedLocks[int]()
         self._foreign_writes = Counter[int]()
@@ -56,7 +58,9 @@ class Tracker:
     async def record(self, vmid: int) -> Record:
         """Returns a guest's record as it was last saved."""
         if vmid not in self._records:
-            self._records.setdefault(vmid, await asyncio.to_thread(_read, self._folder / str(vmid) / _RECORD))
+            self._records.setdefault(
+                vmid, await asyncio.to_thread(read_record, self._folder / str(vmid) / RECORD)
+            )
         return self._records[vmid]
 
     async def edit(self, vmid: int, change: Callable[[Record], Record], host: DiskHost | None = None) -> None:
@@ -101,7 +105,7 @@ class Tracker:
         record = await self.record(host.vmid)
         if any(track.period for track in record.disks.values()):
             with contextlib.suppress(GuestError):
-                await host.keep_bitmaps(may_wait=self._is_upgraded())
+                await host.keep_bitmaps()
 
     async def closed(self, vmid: int, last: Mapping[str, BlockSet]) -> None:
         """Note that QEMU has ended. ``last`` is the result of ``read_periods``, or empty after a crash."""
@@ -122,7 +126,7 @@ class Tracker:
     async def _begin_period(self, host: DiskHost, key: str, track: Track) -> Track:
         """Returns the track with a new dirty bitmap. The caller adds what the old one has."""
         node, period = await _node(host, key), PERIOD + secrets.token_hex(8)
-        await host.keep_bitmaps(may_wait=self._is_upgraded())
+        await host.keep_bitmaps()
         await host.monitor.execute(
             "transaction", {"actions": [dirty_bitmaps.adding(node["node-name"], period)]}
         )
@@ -256,8 +260,7 @@ class Tracker:
                     disks[key] = (
                         track if host or track.stamp else await at_rest.stamped(self._storages, track)
                     )
-            record = record.read(reading) if self._is_upgraded() else record
-            await self._save(vmid, replace(record, disks=disks), host)
+            await self._save(vmid, replace(record.read(reading), disks=disks), host)
             return changes
 
     async def _with_bitmap(self, host: DiskHost, key: str, track: Track, reading: Reading) -> Track:
@@ -290,7 +293,7 @@ class Tracker:
             return
         folder, self._records[vmid] = self._folder / str(vmid), record
         try:
-            await durable.in_thread(_write, folder, record)
+            await durable.in_thread(write_record, folder, record)
         except OSError as error:
             self._records[vmid] = before
             raise GuestError(f"can't write to '{folder}': {error.strerror}; check that disk") from error
@@ -338,27 +341,25 @@ async def _remove_leftovers(host: DiskHost, record: Record) -> None:
                 await host.monitor.execute("block-dirty-bitmap-remove", {"node": name, "name": bitmap})
 
 
-def _read(path: Path) -> Record:
+def read_record(path: Path) -> Record:
     """Returns a stored record. A damaged one knows nothing. This call blocks."""
     try:
-        for old_log in path.parent.glob("*-*"):  # after a downgrade, Kvorum 0.5 would take it for whole
-            durable.remove(old_log)
         record = msgspec.json.decode(path.read_bytes(), type=Record)
         for track in record.disks.values():
             for changes in track.since.values():
                 BlockSet.unpack(changes.packed)
     except (OSError, ValueError, msgspec.MsgspecError):
         return Record()
-    return record.each(Track.without_estimates)
+    return record
 
 
-def _write(folder: Path, record: Record) -> None:
+def write_record(folder: Path, record: Record) -> None:
     """Store a record, or else none, as on a full disk. This call blocks."""
     if record == Record():
-        durable.remove(folder / _RECORD)
+        durable.remove(folder / RECORD)
         shutil.rmtree(folder, ignore_errors=True)
         return
     try:
-        durable.write(folder / _RECORD, msgspec.json.encode(record))
+        durable.write(folder / RECORD, msgspec.json.encode(record))
     except OSError:
-        durable.remove(folder / _RECORD)
+        durable.remove(folder / RECORD)

@@ -82,7 +82,7 @@ class Failovers:
             "failovers", self._take_all_steps, self._pending, asyncio.Event(), retry_s=RETRY_S
         )
         store = self._store
-        sources = [store.on_files(*failover.FOLDERS, FILE), receiver.replicas.changed.watch]
+        sources = [store.on_files(primary.FOLDER, FILE), receiver.replicas.changed.watch]
         self.waker = Reconciler(
             "failovers",
             self._wake_finisher,

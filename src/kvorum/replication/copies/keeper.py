@@ -13,9 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from kvorum.core import durable
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import STATE_INDEX
 from kvorum.core.guest_errors import StillInSync
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
@@ -35,13 +33,8 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import identities
 from kvorum.store import Edit, edit_files
-from kvorum.store.node_versions import node_versions, old_manager_message
 
 RETRY_S = 1.0
-UPGRADE_S = 5.0
-"""How often the node looks whether all nodes have been upgraded, so that it can list its copies."""
-MIGRATION_S = 60.0
-"""The same, for the migration of its indexes."""
 
 
 class CopyKeeper:
@@ -63,14 +56,11 @@ class CopyKeeper:
             "copies of guests", self._keep_all, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
             retry_s=RETRY_S, follows_membership=True,
         )  # fmt: skip
-        files = self._store.on_files(*failover.FOLDERS, FILE, disk_ids.FOLDER, off_nodes.FOLDER)
+        files = self._store.on_files(primary.FOLDER, FILE, disk_ids.FOLDER, off_nodes.FOLDER)
         self.waker = Reconciler("copies", self._wake_finisher, on=[files])
 
-    async def _wake_finisher(self) -> float | None:
+    async def _wake_finisher(self) -> None:
         self.finisher.needs_recovery.set()
-        if old_manager_message(self._store):
-            return UPGRADE_S
-        return None if node_versions(self._store).all_have(STATE_INDEX) else MIGRATION_S
 
     async def _keep_all(self, log: Log | None) -> None:
         store = self._store
@@ -81,16 +71,11 @@ class CopyKeeper:
             own_replicas[replica.vmid].append(replica)
         for state in states:
             own_states[state.vmid].append(state)
-        failed_over = (each.vmid for each in failover.read_all(store))
-        for vmid in sorted(
-            {*own_replicas, *own_states, *failed_over, *await self.tenures.all(), *primary.vmids(store)}
-        ):
+        for vmid in sorted({*own_replicas, *own_states, *await self.tenures.all(), *primary.vmids(store)}):
             try:
                 await self._keep(vmid, own_replicas[vmid], own_states[vmid])
             except KvorumError as error:
                 errors.append(error)
-        if not self._replicas.indexes.is_migrated and node_versions(store).all_have(STATE_INDEX):
-            await durable.in_thread(self._replicas.indexes.migrate)
         if errors:
             raise errors[0]
 
@@ -109,8 +94,8 @@ class CopyKeeper:
                 async with self._receiver.exclusive(replica.job):
                     await self._replicas.abandon(replica.job)
         record = primary.stored(store, vmid)
-        if record is None and (not (replicas or states) or old_manager_message(store)):
-            return  # nodes that are too old would move the guest among themselves without the record
+        if record is None and not (replicas or states):
+            return
         if record is None or self._listed(vmid, record, replicas, states) != record or not record.copies:
             await self._list(vmid)
 

@@ -512,7 +512,7 @@ class LastStates(Keeper):
 
     async def _snapshot_and_rename(self, record: Failover, key: str, old: VolumeId, new: VolumeId) -> None:
         """Keep a disk's last state in a snapshot, then rename its volume. Skips completed steps."""
-        if not await self._exists(old):  # Kvorum 0.5 may have crashed before the older states had followed
+        if not await self._exists(old):  # a crash may have come before the older states had followed
             await self._storages.volumes.rename(old, record.vmid, names.rest(new), is_committed=True)
             return
         snapshots = Snapshots.of(self._storages.of(old))

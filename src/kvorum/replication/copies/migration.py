@@ -30,7 +30,7 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.copies.point_snapshots import across_migration, staying_points
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.records import carried, primary, verified
+from kvorum.replication.records import carried, primary
 from kvorum.replication.records.config import Job, jobs, sync_job
 from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.obstacles import NOT_IN_SYNC, session_keys
@@ -88,8 +88,7 @@ class ReplicaCopies(Copies):
             return None
         await self._settle(vmid)
         try:
-            is_equal = self._standing(vmid) and not verified.read(store, job).may_rest_on_log
-            if not (is_equal or job.disabled):  # as after the target's reboot
+            if not (self._standing(vmid) or job.disabled):  # as after the target's reboot
                 await self._replicate(job, log)
             replica = await self._replica(job) if self._standing(vmid) else None
         except KvorumError as error:

@@ -14,7 +14,6 @@ import msgspec
 
 from kvorum.core import lenient
 from kvorum.store import Edit, Store, Write, edit_files
-from kvorum.store.node_versions import node_versions
 
 FOLDER = "ha/off"
 
@@ -40,13 +39,10 @@ def read(store: Store, node: str) -> Off:
 
 
 def writes(store: Store, node: str, *, whole: bool, guests: Collection[int]) -> list[Write]:
-    """Returns the operation that adds these facts to a lost node's record, if they are new.
-
-    A node of Kvorum 0.2 would not delete its record, so none is written while the cluster has such a node.
-    """
+    """Returns the operation that adds these facts to a lost node's record, if they are new."""
     old = read(store, node)
     new = Off(whole=old.whole or whole, guests=old.guests.union(guests))
-    if new == old or store.membership.is_online(node) or node_versions(store).too_old("0.3"):
+    if new == old or store.membership.is_online(node):
         return []
     return [Write(path(node), msgspec.json.encode(new, order="deterministic"))]
 

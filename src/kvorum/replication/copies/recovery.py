@@ -51,7 +51,6 @@ from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages, names
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Expect, File, Rename
-from kvorum.store.node_versions import check_peers
 
 CONFIRM_S = 5.0
 """How long a promotion waits until the guest's online node is idle, and knows of the promotion."""
@@ -107,7 +106,7 @@ class Recoveries:
         saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
         if any(saved):
             config = parse_config(vmid, saved[0])
-        if config is None:  # Kvorum 0.2 saved no configuration
+        if config is None:  # the oldest last states have no configuration
             disks = "".join(f"{key}: {volume}\n" for key, (volume, _) in copy.volumes.items())
             config = parse_config(vmid, disks)
         return Original(config, copy.volumes, f"'{id}'")
@@ -127,8 +126,6 @@ class Recoveries:
             raise ReplicationError(refusal)
         if survey.replaces_disks(copy):
             check_replaceable(self._inventory.config(vmid), copy)
-        elif survey.owner_has_disks:
-            check_peers(self._store, "A switch to a copy")  # the guest's node must notice the promotion
         return survey
 
     async def _survey_when_idle(self, vmid: int) -> Survey:

@@ -70,7 +70,7 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     size: int = 0
     """Roughly what the deletion of an earlier restore point frees, or the data of a last state, in bytes."""
     stamps: Mapping[str, Stamp] = {}
-    """The stamps of a set of disks, by key. Kvorum 0.3 sends none."""
+    """The stamps of a set of disks, by key."""
     is_extra: bool = False
     """Whether the job's next run replaces this restore point (``Point.extra``)."""
     session: str = ""

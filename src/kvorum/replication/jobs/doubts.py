@@ -2,8 +2,7 @@
 
 There are two such claims: a stopped guest's ``Mark``, and the entry of a replica that is in sync. The guest's
 node withdraws them before it changes the disks. That is not enough if the store goes back
-(``cluster.votes.forced_quorum``), or if the node runs a release that knows no sessions. Forgetting is always
-safe: the job's next run makes the claim again.
+(``cluster.votes.forced_quorum``). Forgetting is always safe: the job's next run makes the claim again.
 """
 
 from __future__ import annotations
@@ -13,16 +12,11 @@ from collections.abc import Collection
 
 import msgspec
 
-from kvorum.core.reconciler import Reconciler
 from kvorum.replication.records import primary
 from kvorum.replication.records.freshness import MARKS, Mark, mark_path
 from kvorum.replication.records.freshness_reader import read_mark
 from kvorum.replication.records.record import Record
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import node_versions
-
-DOWNGRADE_S = 5.0
-"""How often the nodes' versions are checked. This is shorter than a failover."""
 
 
 def has_claims(store: Store, nodes: Collection[str]) -> bool:
@@ -46,30 +40,6 @@ async def forget(store: Store, nodes: Collection[str], who: str) -> list[int]:
         return sorted({*marks, *_in_sync(store, nodes)})
 
     return await edit_files(store, change, who=who)
-
-
-def downgrades(store: Store) -> Reconciler:
-    """Returns the reconciler that forgets the sessions of nodes that have gone back to an old release.
-
-    Beside such a node, this node's own sessions go too. It may have been the first to be upgraded again.
-    """
-
-    async def step() -> None:
-        old = node_versions(store).too_old()
-        if old and store.membership.quorate and _in_sync(store, nodes := {*old, store.node}):
-            await edit_files(store, lambda edit: _forget_sessions(edit, nodes), who=primary.ROOT)
-
-    return Reconciler(
-        "downgrades", step, on=[store.on_files(primary.FOLDER), store.watch_membership], pause_s=1.0,
-        every_s=DOWNGRADE_S, while_=lambda: _in_sync(store, store.membership.nodes), retry_s=DOWNGRADE_S,
-    )  # fmt: skip
-
-
-def _forget_sessions(edit: Edit, nodes: Collection[str]) -> list[int]:
-    vmids = _in_sync(edit.store, nodes)
-    for vmid in vmids:
-        primary.apply(edit, vmid, Record.doubted)
-    return vmids
 
 
 def _marks(store: Store, nodes: Collection[str]) -> dict[int, Mark]:

@@ -18,7 +18,6 @@ import msgspec
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import QUIET_RUNS
 from kvorum.core.memo import MemoEach
 from kvorum.core.reconciler import Source, until
 from kvorum.guests.config import GuestConfig
@@ -30,7 +29,7 @@ from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.marks import Marks
-from kvorum.replication.records import carried, contents, verified
+from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.freshness import Freshness, Unusable
 from kvorum.replication.records.freshness_reader import FreshnessReader
@@ -42,7 +41,6 @@ from kvorum.replication.transfer.progress import Progress
 from kvorum.replication.transfer.room import DoesNotFit
 from kvorum.replication.transfer.source import Sender, Sent, replicated
 from kvorum.storage import Storages
-from kvorum.store.node_versions import node_versions
 
 QUIET_S = 0.9
 """How long a changed guest must be left alone before its run starts.
@@ -156,11 +154,6 @@ class Follower:
         look = self._seen[job.id] = self._look(job.vmid, self._borrowers.running())
         self._was_usable[job.id] = False
         traces = await self._traces(job.vmid) if look.stopped is not None else None
-        if verified.read(self._manager.store, job).may_rest_on_log:
-            log.line("the replica is compared, because Kvorum 0.5 may have missed writes after a crash")
-            await self._marks.revoke(job.vmid)
-            await self._sessions.distrust(job)
-            await verified.update(self._manager.store, job, asked_for=0.0, positions=None)
         if not forced and await self._is_idle(job, traces):
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
@@ -271,8 +264,7 @@ class Follower:
     async def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
         if traces is None or self._checked.get(job.id) != traces or not self._is_marked(job):
             return False
-        can_confirm = node_versions(self._manager.store).has(job.target, QUIET_RUNS)
-        return not can_confirm or bool(await self._sender.call(job, "intact"))
+        return bool(await self._sender.call(job, "intact"))
 
     def _look(self, vmid: int, borrowed: Collection[int]) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)

@@ -110,8 +110,6 @@ class Verifier:
             return False
         if job.id in self._requested or clock.now() < self._retry_at.get(job.id, 0.0):
             return False
-        if verified.read(self._store, job).may_rest_on_log:
-            return False  # the job's next run compares everything
         state = self._reader.of_job(job)  # a job that does not work is a problem already
         return state is not None and state.usable and not state.neglect
 

@@ -16,7 +16,6 @@ from pydantic import Field, field_validator
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_node
-from kvorum.core.guest_types import GuestType
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
@@ -54,7 +53,6 @@ from kvorum.replication.copies.survey import DISKS, KeptCopy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store.node_versions import check_peers
 from kvorum.tasks.remote import wait_for_task
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
@@ -271,8 +269,6 @@ async def _new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     new = config if as_itself else clone.cloned(config, newid, (), "")[0]
     settings, raw = clone.own_settings(config) if as_itself else new.settings, tree.raw_lines(new)
     check_rights(ctx, replace(request, inherited=settings, storages=copy.storages, type=config.type, raw=raw))
-    if config.type is GuestType.CONTAINER:
-        check_peers(ctx.store, "A container")
     if owner := manager.registry.owner(newid):
         raise ParameterError({"newid": f"{manager.label(newid)} already exists on node '{owner}'"}).because(
             ErrorCode.GUEST_ID_TAKEN, vmid=newid, node=owner

@@ -11,7 +11,6 @@ from pydantic import Field
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.features import QUIET_RUNS, THINNED_POINTS
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
@@ -63,7 +62,6 @@ from kvorum.replication.transfer.source import replicated
 from kvorum.storage import Storages
 from kvorum.storage.model import SnapshotBy
 from kvorum.store import Edit, Store, absences, edit_files
-from kvorum.store.node_versions import check_peers, need_feature, node_versions
 
 _REMOVABLE = {
     "schedule",
@@ -135,13 +133,12 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     """
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
-    check_peers(store, "Replication")
     _check_is_new(store, p)
     source, label = owners(store.guests()).get(vmid), Registry(store).label(vmid)
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
     _check_type(store, vmid, p)
-    await _check_options(store, p)
+    _check_options(p)
     if source == p.target:
         raise ParameterError({"target": f"{label} is on node '{source}'; choose another target"})
     check_node(p.target, store.membership.nodes, "target")
@@ -149,7 +146,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     ctx.warnings.extend(await forecast(store, ctx.service(Storages), vmid, source, p.target, sizes))
     ctx.warnings.extend(_restart_warnings(ctx, vmid, source, sizes))
     settings = {"target": p.target, "source": source, **_settings(p)}
-    if Registry(store).type_of(vmid) is GuestType.VM and node_versions(store).all_have(QUIET_RUNS):
+    if Registry(store).type_of(vmid) is GuestType.VM:
         settings.setdefault("freeze", "0")
     if p.mode == SYNC:
         await _check_sync(ctx, p.id, source, p.target)
@@ -229,7 +226,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     _check_right(ctx, vmid)
     job_row(ctx, p.id)
     _check_type(ctx.store, vmid, p)
-    await _check_options(ctx.store, p)
+    _check_options(p)
     if p.remove_job == "full":
         await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -355,13 +352,9 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
         ).because(ErrorCode.LAST_COPY, vmid=vmid, job=id)
 
 
-async def _check_options(store: Store, p: CreateParameters | UpdateParameters) -> None:
-    if p.freeze is not None:
-        await need_feature(store, QUIET_RUNS)
-    if p.prune_points is not None:
-        if p.points is not None:
-            raise ParameterError({"prune-points": f"it replaces 'points'; write keep-last={p.points} in it"})
-        await need_feature(store, THINNED_POINTS)
+def _check_options(p: CreateParameters | UpdateParameters) -> None:
+    if p.prune_points is not None and p.points is not None:
+        raise ParameterError({"prune-points": f"it replaces 'points'; write keep-last={p.points} in it"})
 
 
 def _settings(p: CreateParameters | UpdateParameters) -> dict[str, str]:

@@ -15,15 +15,12 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import config_file, lock_of
-from kvorum.replication.records import legacy
 from kvorum.replication.records import record as records
 from kvorum.replication.records.contents import Needs, read_identity, uuid_of
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import ROLLBACK_LOCK, same_guest
 from kvorum.store import File, Operation, Rename, Store, Write
 
-FOLDERS = (records.FOLDER, legacy.JOURNAL)
-"""The folders of the store in which failovers appear."""
 LOCK = ROLLBACK_LOCK
 """The lock that a failover sets. The guest stays locked until it uses the replica's disks.
 
@@ -36,7 +33,7 @@ def of(store: Store, vmid: int) -> tuple[Failover, ...]:
     """Returns the failovers of a guest after which a node has yet to clean up, the latest first."""
     file = store.read(records.path(vmid))
     record = None if file is None else records.decode(file.data)
-    return (*legacy.journal(store.read(legacy.journal_path(vmid))), *(record.failovers if record else ()))
+    return record.failovers if record else ()
 
 
 def read(store: Store, vmid: int) -> Failover | None:
@@ -45,7 +42,7 @@ def read(store: Store, vmid: int) -> Failover | None:
 
 
 def _vmids(store: Store) -> list[int]:
-    return sorted({int(name) for folder in FOLDERS for name in store.names(folder) if name.isdecimal()})
+    return sorted(int(name) for name in store.names(records.FOLDER) if name.isdecimal())
 
 
 def read_all(store: Store) -> list[Failover]:
@@ -103,16 +100,21 @@ def is_untouched(store: Store, record: Failover, config: GuestConfig) -> bool:
 
 
 def unfinished(store: Store, vmid: int) -> Failover | None:
-    """Returns the record of a guest that waits on its new node for the switch to its replica's disks.
+    """Returns the record of a guest that waits on its new node for the switch to its replica's disks."""
+    record = read(store, vmid)
+    return record if record is not None and is_unfinished(store, record) else None
+
+
+def is_unfinished(store: Store, record: Failover) -> bool:
+    """Returns whether a failover's guest waits for the switch.
 
     A record does not count if its guest was destroyed, moved or given other disks meanwhile.
     """
-    record = read(store, vmid)
-    if record is None or record.settled or (found := guest_of(store, record)) is None:
-        return None
+    if record.settled or (found := guest_of(store, record)) is None:
+        return False
     file, config = found
-    is_on_target = file.path == config.type.config_path(record.target, vmid)
-    return record if is_on_target and is_untouched(store, record, config) else None
+    is_on_target = file.path == config.type.config_path(record.target, record.vmid)
+    return is_on_target and is_untouched(store, record, config)
 
 
 def pending(store: Store, vmid: int) -> bool:

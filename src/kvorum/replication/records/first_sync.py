@@ -1,7 +1,6 @@
 """Keeps a guest's protection as it was, from the choice of the synchronous mode until the first sync.
 
-The fact is ``Record.awaits_sync``. Kvorum 0.4 never sets that field, and drops it when it writes the record.
-So its jobs accept no loss, and a session that it records ends the wait too.
+The fact is ``Record.awaits_sync``.
 """
 
 from __future__ import annotations

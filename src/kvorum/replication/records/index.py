@@ -120,8 +120,6 @@ class Index(msgspec.Struct, frozen=True, kw_only=True):
     """The volumes, by their ids."""
     records: Records = Records()
     """The records, which have ids in place of the volumes' names."""
-    has_old_files: bool = False
-    """Whether each record also has the file that Kvorum 0.5 reads and writes. Those files then count."""
 
     def named(self) -> Records:
         """Returns the records with the volumes' present names. Raises ``KeyError`` for an unknown id."""

@@ -16,7 +16,7 @@ import secrets
 from msgspec.structs import replace
 
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.replication.records import legacy, primary
+from kvorum.replication.records import primary
 from kvorum.replication.records.states import UNRECORDED, State
 from kvorum.store import Store
 
@@ -31,12 +31,12 @@ class Numbering:
         self._locks = KeyedLocks[int]()
 
     async def begin(self, vmid: int) -> State | None:
-        """Returns the beginning of this daemon's timeline, or ``None`` if the guest's states get no ids.
+        """Returns the beginning of this daemon's timeline, or ``None`` if the guest's primary is elsewhere.
 
         Raises ``KvorumError``.
         """
         store = self._store
-        if not legacy.is_over(store) or primary.node_of(store, vmid) != store.node:
+        if primary.node_of(store, vmid) != store.node:
             return None
         async with self._locks[vmid]:
             present = primary.history(store, vmid).state()

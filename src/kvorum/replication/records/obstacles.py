@@ -11,7 +11,6 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Operation
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 NOT_IN_SYNC = "is not in sync, because"
 """Leads to the obstacle in a run's log."""
@@ -19,8 +18,6 @@ NOT_IN_SYNC = "is not in sync, because"
 
 def in_cluster(store: Store, source: str, target: str) -> str:
     """Returns why two nodes of this cluster can't keep a replica in sync, as a clause, or ""."""
-    if reason := old_node(store):
-        return reason
     file, votes = store.read("corosync.conf"), {each.name: each.votes for each in store.membership.members}
     total = sum(votes.values()) + (_device_votes(file.text) if file is not None else 0)
     for node in (target, source):
@@ -30,11 +27,6 @@ def in_cluster(store: Store, source: str, target: str) -> str:
                 "third vote (pvecm qdevice setup)"
             )
     return ""
-
-
-def old_node(store: Store) -> str:
-    """Returns a clause about the nodes whose release knows no sessions, or ""."""
-    return node_versions(store).too_old_message("synchronous replication").rstrip(".")
 
 
 @functools.lru_cache(maxsize=1)

@@ -28,7 +28,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry, missing_folders
-from kvorum.replication.records import failover, freshness, legacy, states
+from kvorum.replication.records import by_time, derived, failover, freshness, states
 from kvorum.replication.records import record as records
 from kvorum.replication.records.config import FILE, changed, has_job, jobs, jobs_of, turned
 from kvorum.replication.records.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
@@ -49,7 +49,7 @@ def stored(store: Store, vmid: int) -> Record | None:
 
 def read(store: Store, vmid: int) -> Record | None:
     """Returns a guest's record, or ``None`` if the guest has neither a job nor another copy."""
-    return stored(store, vmid) or legacy.derived(store, vmid, failover.unfinished(store, vmid))
+    return stored(store, vmid) or derived.record(store, vmid)
 
 
 def history(store: Store, vmid: int) -> History:
@@ -88,6 +88,12 @@ def _encode(record: Record) -> str:
     return msgspec.json.encode(record).decode() + "\n"
 
 
+def write(edit: Edit, vmid: int, record: Record) -> None:
+    """Replace a guest's record as a whole. To change one, use ``apply``."""
+    if records.decode(plain_text.encode(edit.text(path(vmid)))) != record:
+        edit.write(path(vmid), _encode(record))
+
+
 def taken_from(store: Store, replica: Replica) -> set[str]:
     """Returns the volumes that a promotion has taken from a replica on this node.
 
@@ -99,7 +105,7 @@ def taken_from(store: Store, replica: Replica) -> set[str]:
     }
     if record.primary == node and (file := Registry(store).find_file(vmid)) is not None:
         volumes |= names_in(file.text)
-    return (volumes | legacy.taken(replica, node, failover.of(store, vmid))) & {*replica.all_volumes}
+    return (volumes | by_time.taken(replica, node, failover.of(store, vmid))) & {*replica.all_volumes}
 
 
 def is_promoted(store: Store, replica: Replica) -> bool:
@@ -114,7 +120,7 @@ def is_unique(store: Store, replica: Replica) -> bool:
     if replica.state is not None:
         return states.relation(record.ancestry, replica.state) is not Relation.CONTAINED
     ids = [each.id for each in (disk_ids.read(store, replica.vmid) or {}).values()]
-    return legacy.relation(record.find(store.node, replica.job), replica, ids) is not Relation.CONTAINED
+    return by_time.relation(record.find(store.node, replica.job), replica, ids) is not Relation.CONTAINED
 
 
 class Ranked(Protocol):
@@ -134,7 +140,7 @@ def ranks(record: Record | None, copies: Sequence[Ranked]) -> Sequence[float]:
     if len(known) == len(copies):
         return states.ranks(record.ancestry, known)
     session = record.in_sync.session if record.in_sync else None
-    return legacy.ranks([copy.at for copy in copies], [copy.session == session for copy in copies])
+    return by_time.ranks([copy.at for copy in copies], [copy.session == session for copy in copies])
 
 
 # Changes
@@ -143,24 +149,20 @@ def ranks(record: Record | None, copies: Sequence[Ranked]) -> Sequence[float]:
 def _original(edit: Edit, vmid: int) -> Record | None:
     """Returns the record that an edit changes. The edit fails if somebody changes the primary first."""
     store = edit.store
-    edit.original(legacy.journal_path(vmid))
     if (file := edit.original(path(vmid))) is None or (record := records.decode(file.data)) is None:
         if (config := Registry(store).find_file(vmid)) is not None:
             edit.original(config.path)
-        record = legacy.derived(store, vmid, failover.unfinished(store, vmid), has_copies=config is not None)
-    return record and replace(record, failovers=failover.of(store, vmid))
+        return derived.record(store, vmid, has_copies=config is not None)
+    return record
 
 
-def _write(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
+def _write_if_needed(edit: Edit, vmid: int, record: Record, owner: str | None) -> None:
     is_needed = record.copies or record.promotion or record.failovers or record.primary != owner
     is_needed = is_needed or (record.awaits_sync and has_job(edit.text(FILE), vmid))  # this edit may add it
-    in_journal = bool(record.failovers) and not legacy.is_over(edit.store)
-    legacy.write_journal(edit, vmid, record.failovers if in_journal else ())
-    record = replace(record, failovers=()) if in_journal else record
     if not (is_needed or record.taken or jobs_of(edit.store, vmid)):
         edit.delete(path(vmid))
-    elif records.decode(plain_text.encode(edit.text(path(vmid)))) != record:
-        edit.write(path(vmid), _encode(record))
+    else:
+        write(edit, vmid, record)
 
 
 @contextlib.contextmanager
@@ -183,7 +185,7 @@ def apply(edit: Edit, vmid: int, step: Callable[[Record], Record]) -> Record | N
         return None
     with about(edit.store, vmid):
         after = step(record)
-    _write(edit, vmid, after, Registry(edit.store).owner(vmid))
+    _write_if_needed(edit, vmid, after, Registry(edit.store).owner(vmid))
     return after
 
 
@@ -193,27 +195,22 @@ async def update(store: Store, vmid: int, step: Callable[[Record], Record], who:
 
 
 def operations(store: Store, vmid: int, step: Callable[[Record], Record]) -> list[Operation]:
-    """Like ``apply``, for a transaction that expects the files ``paths`` to be unchanged."""
+    """Like ``apply``, for a transaction that expects the file ``path`` to be unchanged."""
     apply(edit := Edit(store), vmid, step)
     return edit.operations
 
 
-def paths(vmid: int) -> tuple[str, ...]:
-    """Returns the files that a change of a guest's record may write."""
-    return path(vmid), legacy.journal_path(vmid)
-
-
 def forget(edit: Edit, ended: Failover) -> None:
     """Remove a failover, also one whose guest is gone."""
-    if apply(edit, ended.vmid, lambda record: record.forgetting(ended)) is None:
-        rest = [each for each in failover.of(edit.store, ended.vmid) if each != ended]
-        legacy.write_journal(edit, ended.vmid, rest)
+    apply(edit, ended.vmid, lambda record: record.forgetting(ended))
 
 
 def disown(edit: Edit, vmid: int) -> None:
     """Empty the record of an id that a new guest on this node gets. An unlisted copy is kept."""
     if (record := _original(edit, vmid)) is not None and record.failovers:  # they protect old disks
-        _write(edit, vmid, Record(edit.store.node, failovers=record.failovers, taken=record.taken), None)
+        _write_if_needed(
+            edit, vmid, Record(edit.store.node, failovers=record.failovers, taken=record.taken), None
+        )
     else:
         edit.delete(path(vmid))
 
@@ -230,8 +227,6 @@ async def doubt(store: Store, vmid: int) -> None:
             return
         apply(edit, vmid, lambda record: record.gone_back(store.node))
         edit.delete(freshness.mark_path(vmid))
-        if not legacy.is_over(store):
-            disk_ids.write(edit, vmid, {})  # Kvorum 0.4 keeps only a replica whose disks' ids have ended
 
     await edit_files(store, change, who=ROOT)
 
@@ -278,7 +273,7 @@ class Branch:
 
     state: State | None = None
     at: float = 0.0
-    """For ``legacy``: the time of a restore point whose state has no id."""
+    """The time of a restore point whose state has no id (see ``by_time``)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,13 +302,13 @@ async def begin(store: Store, vmid: int, promotion: Promotion, who: str = ROOT) 
     """
     if read(store, vmid) is None and not promotion.name:
         return None
-    promotion = replace(promotion, tag=_new_tag(store))
+    promotion = replace(promotion, tag=_new_tag())
     record = await update(store, vmid, lambda record: record.promoting(promotion), who)
     return record.epoch if record is not None and record.promotion == promotion else None
 
 
-def _new_tag(store: Store) -> str:
-    return secrets.token_hex(8) if legacy.is_over(store) else ""
+def _new_tag() -> str:
+    return secrets.token_hex(8)
 
 
 def promote(edit: Edit, file: File, move: Move) -> None:
@@ -328,20 +323,20 @@ def promote(edit: Edit, file: File, move: Move) -> None:
     has_record = read(store, vmid) is not None or move.failover is not None
     old = before.primary if has_record else file.path.split("/")[1]
     with about(store, vmid):
-        _write(edit, vmid, _promoted(store, before, move), node)
+        _write_if_needed(edit, vmid, _promoted(store, before, move), node)
     if (target := GuestType.of_path(file.path).config_path(node, vmid)) != file.path:
         edit.add(*missing_folders(store, node), Rename(file.path, target))
     edit.add(Write.of(target, move.config.document.render()))
     follow_jobs(edit, vmid, old, node)
     if move.ids is not None:
-        disk_ids.write(edit, vmid, legacy.without_nodes(move.ids))
+        disk_ids.write(edit, vmid, move.ids)
 
 
 def _promoted(store: Store, record: Record, move: Move) -> Record:
     """Returns the record after a commit. The old primary becomes a replica only in a migration."""
     old, node, epoch, entries = record.primary, move.node, move.epoch, list[Copy]()
     if epoch is None:
-        record = record.promoting(Promotion(node, "", store.node, _new_tag(store)))
+        record = record.promoting(Promotion(node, "", store.node, _new_tag()))
         epoch = record.epoch
     if record.promotion is not None and (name := record.promotion.name):
         volumes = sorted({str(ref.volume) for ref in volume_references(move.config) if ref.is_owned})
@@ -349,7 +344,7 @@ def _promoted(store: Store, record: Record, move: Move) -> Record:
     if move.turns is not None:
         return record.turned(node, epoch, *move.turns)
     if (branch := move.branch) is not None:
-        record = record.branched(branch.state) if branch.state else legacy.branched(record, branch.at)
+        record = record.branched(branch.state) if branch.state else by_time.branched(record, branch.at)
     elif old != node:
         turning = [job for job in jobs_of(store, move.config.vmid) if job.target == node and not job.removing]
         entries = [Copy(old, job.id, Role.REPLICA) for job in turning]

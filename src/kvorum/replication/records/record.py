@@ -70,7 +70,7 @@ class Copy(msgspec.Struct, frozen=True, omit_defaults=True):
     """The id of a replica's job, or the name of a last state."""
     role: Role
     shared_until: float = 0.0
-    """Only for ``legacy``: the primary has a kept replica's data up to this time, in Unix seconds."""
+    """For ``by_time``: the primary has a kept replica's data up to this time, in Unix seconds."""
     sync: Sync | None = None
     """The latest session of a synchronous replica."""
     is_doubted: bool = False
@@ -141,7 +141,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def last_heartbeat(self) -> float:
-        """The time of the lost node's last heartbeat. A record of Kvorum 0.2 has no ``lost_at``."""
+        """The time of the lost node's last heartbeat. Without ``lost_at``, it follows from the loss."""
         return self.lost_at or self.at + self.lost_s
 
     @property

@@ -68,7 +68,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     sent_bytes: int = msgspec.field(default=0, name="sent")
     """The number of bytes that the source sent to bring the replica from the previous point to this one."""
     ids: Mapping[str, str] = {}
-    """The id of each original disk (``guests.disk_ids``), by key. It is empty while a node knows no ids."""
+    """The id of each original disk (``guests.disk_ids``), by key. The oldest restore points have none."""
     extra: bool = False
     """Whether a stop or a change of the guest caused this point. It lasts only until the next point."""
     stamps: Mapping[str, Stamp] = {}
@@ -252,7 +252,7 @@ def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
 def with_undo_times(replica: Replica) -> Replica:
     """Returns the record in which each point that undoes a rollback has its ``until``.
 
-    A run's messages and Kvorum 0.5's records show such a point only by the lock in its configuration.
+    A run's messages show such a point only by the lock in its configuration.
     """
     points = []
     for point in replica.points:

@@ -47,23 +47,16 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """When the job was first seen."""
     at: float = 0.0
     """When the last verification ended."""
-    asked_for: float = 0.0
-    """When Kvorum 0.5 meant to verify a replica that it has updated by a write-intent log, or 0."""
     positions: Mapping[str, int] | None = None
     """The offset up to which each disk is verified, while a verification is under way."""
     is_routine: bool = False
-    """Whether the verification under way is known not to be that of ``asked_for``."""
+    """Is set with ``positions``. Otherwise Kvorum 0.6 and ``kvorum.upgrade`` distrust the replica."""
     damage: Mapping[str, str] = {}
     """A packed superset of each disk's blocks that differ, until they are mended."""
     is_kept: bool = False
     """Whether the target has kept the state with this damage."""
     error: str = ""
     """Why the scheduled verification keeps failing."""
-
-    @property
-    def may_rest_on_log(self) -> bool:
-        """Whether the replica may lack writes that a write-intent log of Kvorum 0.5 has missed."""
-        return bool(self.asked_for) or (self.positions is not None and not self.is_routine)
 
     def is_due(self, job: Job, now: float) -> bool:
         """Returns whether a verification should begin or go on."""
@@ -81,13 +74,14 @@ def read(store: Store, job: Job) -> Entry:
 
 async def update(store: Store, job: Job, **fields: object) -> None:
     """Change fields of a job's entry. Raises ``KvorumError``."""
+    await edit_files(store, lambda edit: change(edit, job.vmid, job.id, **fields), who="root@pam")
 
-    def change(edit: Edit) -> None:
-        entries = _parse(edit.text(path := f"{FOLDER}/{job.vmid}"))
-        entries[job.id] = msgspec.structs.replace(entries.get(job.id, Entry()), **fields)
-        _write(edit, path, entries)
 
-    await edit_files(store, change, who="root@pam")
+def change(edit: Edit, vmid: int, job: str, **fields: object) -> None:
+    """Like ``update``, as part of an edit."""
+    entries = _parse(edit.text(path := f"{FOLDER}/{vmid}"))
+    entries[job] = msgspec.structs.replace(entries.get(job, Entry()), **fields)
+    _write(edit, path, entries)
 
 
 def with_removed(store: Store) -> list[str]:
@@ -99,11 +93,11 @@ def with_removed(store: Store) -> list[str]:
 async def forget_removed(store: Store) -> None:
     """Delete the entries of the jobs that no longer exist. Raises ``KvorumError``."""
 
-    def change(edit: Edit) -> None:
+    def forget(edit: Edit) -> None:
         for path in with_removed(store):
             _write(edit, path, _parse(edit.text(path)))
 
-    await edit_files(store, change, who="root@pam")
+    await edit_files(store, forget, who="root@pam")
 
 
 async def find_problems(store: Store) -> list[Problem]:

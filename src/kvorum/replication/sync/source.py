@@ -34,7 +34,7 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes
 from kvorum.qemu.guest import RunningGuest
-from kvorum.replication.records import obstacles, primary, reports, verified
+from kvorum.replication.records import obstacles, primary, reports
 from kvorum.replication.records.config import FILE, Job, jobs, sync_job
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.replica import Replica
@@ -292,8 +292,7 @@ class Sessions(Participant):
         if not self._is_recorded(job) or self._operation(job.vmid):
             return None
         if (session := followed.session).guest is None:
-            is_doubtful = self._has_diverged(followed.ended) or obstacles.old_node(self._store)
-            return None if is_doubtful else InSync(session.recorded(), None)
+            return None if self._has_diverged(followed.ended) else InSync(session.recorded(), None)
         return InSync(session.id, partial(self._capture, job, session, log)) if session.is_in_sync else None
 
     def _has_diverged(self, ended: Session | None) -> bool:
@@ -537,8 +536,7 @@ class Sessions(Participant):
         if session.is_in_sync and session.recorded() != session.id:
             return "its replica was needed for something else"
         if session.is_in_sync or session.is_joining:
-            job = sync_job(self._store, session.vmid)
-            return _UNSURE if job and verified.read(self._store, job).may_rest_on_log else self._why_not(job)
+            return self._why_not(sync_job(self._store, session.vmid))
         if not session.is_alone or (session.recorded() and self._owns(session.vmid)):
             return session.reason or "its last session was interrupted"
         return ""

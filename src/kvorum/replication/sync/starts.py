@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.guests import disk_ids
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.replication.records import primary, verified
+from kvorum.replication.records import primary
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.sync.session import Base
@@ -22,7 +22,7 @@ async def base_of(manager: GuestManager, sender: Sender, job: Job, session: str)
     """
     store, config = manager.store, manager.registry.config(job.vmid)
     disks = replicated(config, manager.storages)
-    if not session_keys(config, disks) or verified.read(store, job).may_rest_on_log:
+    if not session_keys(config, disks):
         return None
     point, record = str(await sender.call(job, "base")), await manager.starter.tracker.record(job.vmid)
     for key in session_keys(config, disks):

@@ -8,7 +8,6 @@ import hashlib
 import time
 from typing import NamedTuple
 
-from kvorum.core.features import QUIET_RUNS
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.lifecycle.manager import GuestManager
@@ -18,7 +17,6 @@ from kvorum.replication.records.carried import TPM
 from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.source import Sender, Sent, bitmap_prefix, replicated
 from kvorum.storage import Storages
-from kvorum.store.node_versions import node_versions
 
 TPM_S = 1.0
 
@@ -39,7 +37,7 @@ async def renew(manager: GuestManager, sender: Sender, job: Job, last: Baseline)
     guest, config = manager.vm(job.vmid), manager.registry.config(job.vmid)
     if guest is None or guest.hang or (job.freezes and guest.config.agent.freezes):
         return None
-    if manager.gate.busy(job.vmid) or not node_versions(manager.store).has(job.target, QUIET_RUNS):
+    if manager.gate.busy(job.vmid):
         return None
     at, base = time.time(), f"{bitmap_prefix(job.id)}.{last.point}"
     keys = [key for key in replicated(config, manager.storages) if key != TPM]

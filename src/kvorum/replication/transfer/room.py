@@ -35,7 +35,7 @@ class DoesNotFit(NoSpace):
 
 
 class Room:
-    """The free space on the target during one run. A target of Kvorum 0.3 reports none."""
+    """The free space on the target during one run."""
 
     def __init__(
         self, job: Job, type: GuestType, ready: Ready, call: Callable[[str], Awaitable[object]]
@@ -70,8 +70,7 @@ class Room:
 
     async def refresh(self) -> None:
         """Ask the target for its free space again. Raises ``KvorumError``."""
-        if self._space:
-            self._space = msgspec.convert(await self._call("space"), dict[str, StorageStatus]) or self._space
+        self._space = msgspec.convert(await self._call("space"), dict[str, StorageStatus]) or self._space
 
     async def guard(self, work: Coroutine[Any, Any, T]) -> T:
         """Carry out a transfer. Raises ``NoSpace`` as soon as a storage is down to its reserve.
@@ -83,9 +82,8 @@ class Room:
         except (NoSpace, NbdError) as error:
             if isinstance(error, NbdError) and error.code != errno.ENOSPC:
                 raise
-            if self._space:
-                with contextlib.suppress(KvorumError):  # the next run tries again
-                    await self._call("give-up")
+            with contextlib.suppress(KvorumError):  # the next run tries again
+                await self._call("give-up")
             if isinstance(error, NoSpace):
                 raise
             names = "' or '".join(sorted({*self._storages.values()}))

@@ -64,7 +64,6 @@ from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import Ready, Request
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
-from kvorum.store.node_versions import check_peers
 
 TRIM_BYTES = 2 << 20
 """Above this size, a run's long ranges are searched for holes, which may cost a look at a thin pool."""
@@ -191,7 +190,6 @@ class Sender:
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
         self.progress[job.id] = Progress()
-        check_peers(self._manager.store, "Replication")
         await self._check_descent(job.vmid)
         epoch, disks = primary.epoch_of(self._manager.store, job.vmid), self._disks(job, log)
         # The ids are read before the disks. A disk that is replaced in between is then sent under an id that
@@ -387,7 +385,7 @@ class Sender:
         disk, unsent, suspects = point.disks[key], BlockSet(), BlockSet()
         drafted = _drafted(ready.replica.draft, key, base) if disk.incremental else None
         if base == await self._origin(job):
-            drafted = None  # no run has made it: Kvorum 0.5 takes it from a failed node's write-intent log
+            drafted = None  # no run has made this draft, so its suspects are only an estimate
         if drafted is None and _mode(ready, disk, base) is not Send.CHANGES:
             suspects = all_blocks(size)
             if ready.replica.draft is not None and not disk.incremental and key not in STATE_DISKS:

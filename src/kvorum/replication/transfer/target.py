@@ -47,7 +47,6 @@ from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
 from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.store import Store
-from kvorum.store.node_versions import check_peers
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +97,7 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     """The keys of the disks whose volumes on the target are new and empty."""
     warnings: tuple[str, ...] = ()
     space: Mapping[str, StorageStatus] = {}
-    """The result of ``Receiver.space``. It is empty if the target has neither ``space`` nor ``give_up``."""
+    """The result of ``Receiver.space``."""
     must_leave: bool = False
     """Whether the run is impossible within its session, and has not begun."""
 
@@ -172,7 +171,6 @@ class Receiver:
 
         If the job's previous run was interrupted, the new run replaces it.
         """
-        check_peers(self._store, "Replication")
         await self.until_free(request.vmid)
         async with self.exclusive(request.job, while_served=True):
             await self._check_new_run(request)

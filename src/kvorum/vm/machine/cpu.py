@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.processor import DEFAULT_ADDRESS_BITS, Processor
 from kvorum.guests.vm_config import Cpu, VmConfig
 
@@ -57,9 +58,10 @@ def cpu_argument(config: VmConfig, accelerator: str, host_bits: int) -> str:
     return _argument(config, accelerator, added, _fitting_bits(config, host_bits))
 
 
-def old_cpu_argument(config: VmConfig, accelerator: str) -> str:
-    """Returns the value of ``-cpu`` with which Kvorum 0.2 and 0.1 started a guest. It must never change."""
-    return _argument(config, accelerator, (), _configured_bits(config.cpu))
+def check_known(argument: str) -> None:
+    """Raise ``GuestError`` if a running guest's ``-cpu`` is unknown, so that no QEMU could take it over."""
+    if not argument:
+        raise GuestError("the running VM's exact CPU is unknown; shut the VM down, and start it again")
 
 
 def _argument(config: VmConfig, accelerator: str, added: Iterable[str], bits: Iterable[str]) -> str:

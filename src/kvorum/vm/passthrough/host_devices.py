@@ -347,7 +347,7 @@ class HostDevices:
             await self.sysfs.remove_mediated(claim.mediated)
         functions = [function for function in map(self.sysfs.function, claim.former) if function is not None]
         if all(function.driver == VFIO for function in functions):
-            await self._reservations.add(vmid, claim.former)  # version 0.3 reserves nothing at a start
+            await self._reservations.add(vmid, claim.former)  # a very old QEMU's start has reserved none
         else:  # the start has failed halfway
             for address, former in claim.former.items():
                 await self._return(address, former)

@@ -40,7 +40,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     endpoint: Endpoint
     qcow2: frozenset[str]
     overlays: storage_daemon.Nodes = {}
-    """The options of each image's overlay. There are none in a session that began beside Kvorum 0.4."""
+    """The options of each image's overlay. A very old session has none."""
 
 
 class ReplicaServer:

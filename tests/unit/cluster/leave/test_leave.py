@@ -172,11 +172,11 @@ async def test_the_records_of_a_removed_node_and_its_guests_go_with_it(
     node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     _, _, store = node
-    for path in ("ha/fence/n1", "ha/fence/n3", "ha/failover/100", "ha/failover/101"):
+    for path in ("ha/fence/n1", "ha/fence/n3", "copies/100", "copies/101"):
         await store.write(path, "{}")
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
     await remove(store, CLUSTER_FILES, "n3", "root@pam", ("100",))
-    assert store.names("ha/fence") == ("n1",) and store.names("ha/failover") == ("101",)
+    assert store.names("ha/fence") == ("n1",) and store.names("copies") == ("101",)
 
 
 async def test_the_password_of_a_removed_storage_is_deleted_unless_it_decrypts_backups(

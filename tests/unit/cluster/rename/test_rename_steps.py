@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 from built import Nobody, substitute
+from failover_records import with_failover
 from memory_store import MemoryStore
 from msgspec.structs import replace
 
@@ -32,7 +32,7 @@ from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.settings.changes import COMMANDS
 from kvorum.interface import Context, Peers
-from kvorum.replication.records import failover, legacy
+from kvorum.replication.records import failover
 from kvorum.replication.records.record import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
@@ -220,7 +220,7 @@ def is_called(world: World, name: str) -> bool:
 @pytest.mark.parametrize("role", ["source", "target"])
 async def test_the_record_of_a_failover_gets_the_new_name(world: World, role: str) -> None:
     record = Failover(vmid=100, job="100-0", source="n1", target="n1", at=1.5, lost_s=2.0)
-    await world.store.write(legacy.journal_path(100), msgspec.json.encode(replace(record, **{role: "n3"})))
+    await world.store.transact([with_failover(replace(record, **{role: "n3"}))])
     await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert failover.read(world.store, 100) == replace(record, **{role: "hp"})
 

@@ -146,7 +146,7 @@ class Hibernator:
                 await saver.save_until_paused(path)
                 await saver.finish()
         log.line(detail(f"memory saved in {time.monotonic() - started_at:.1f} s"))
-        return state_settings(saved.id, guest, config)
+        return state_settings(saved.id, guest)
 
     async def wake(self, config: VmConfig, log_line: LogLine) -> None:
         """Start QEMU with the saved memory, resume the guest, and remove the volume that held the memory.

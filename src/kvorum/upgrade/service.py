@@ -1,0 +1,89 @@
+"""Runs the steps of the migration in pvedaemon."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable, Iterator
+from pathlib import Path
+from typing import cast
+
+from kvorum.core import reconciler
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import TODAYS_FORMS
+from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.storage.claims import Claimant
+from kvorum.store import Edit, Store, edit_files
+from kvorum.store.node_versions import node_versions
+from kvorum.upgrade import state_files
+from kvorum.upgrade.claims import OldFileClaims
+from kvorum.upgrade.held_store import HeldStore
+from kvorum.upgrade.steps import NODE_STEPS, STORE_STEPS
+
+
+class Upgrade:
+    """The migration of one daemon's data."""
+
+    def __init__(self, store: Store, state: Path) -> None:
+        self._store = store
+        self._held = HeldStore(store) if any(self._changes()) else None
+        self.store = store if self._held is None else cast(Store, self._held)
+        """The store for all other services. It has no quorum while it has old forms from the start."""
+        self.claimants: list[Claimant] = []
+        """Protects the volumes that only old files name."""
+        if self._held is not None or state_files.old_files(state):
+            self.claimants.append(OldFileClaims(store, state))
+
+    @classmethod
+    def begin(cls, store: Store, state: Path) -> Upgrade:
+        """Migrate the files in this node's state folder. Blocks on the disk.
+
+        Raises ``KvorumError`` if a file can't be written. The daemon must not start then, because it would
+        take the volumes in the old files for garbage.
+        """
+        try:
+            for step in NODE_STEPS:
+                step(store, state)
+        except OSError as error:
+            raise KvorumError(
+                f"can't migrate the files of an earlier release in '{state}': {error.strerror}; "
+                "check that disk and its free space"
+            ) from error
+        return cls(store, state)
+
+    async def migrate_store(self) -> None:
+        """Take the store's steps that are due. Raises like ``Store.transact``."""
+        for change in self._changes():
+            await edit_files(self._store, change, who="root@pam")
+        if self._held is not None:
+            self._held.release()
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Keep the store migrated while the context is open. Entering does not wait for quorum."""
+        store = self._store
+        if self._held is not None:
+            with contextlib.suppress(KvorumError):  # the reconciler tries again, and logs the error
+                await self._migrate_if_quorate()
+        files = store.on_files(*(path for step in STORE_STEPS for path in step.returns_in))
+        follower = Reconciler(
+            "migration of old settings",
+            self._migrate_if_quorate,
+            on=[files, store.watch_membership],
+            every_s=TICK_S,  # a node's version is part of its status, which changes all the time
+            while_=self._awaits_last_node,
+        )
+        async with reconciler.running(follower):
+            yield
+
+    async def _migrate_if_quorate(self) -> None:
+        if self._store.membership.quorate:
+            await self.migrate_store()
+
+    def _changes(self) -> Iterator[Callable[[Edit], None]]:
+        for step in STORE_STEPS:
+            for change in step.changes(self._store):
+                if not step.after_last_node or node_versions(self._store).all_have(TODAYS_FORMS):
+                    yield change
+
+    def _awaits_last_node(self) -> bool:
+        return any(any(step.changes(self._store)) for step in STORE_STEPS if step.after_last_node)

@@ -1,0 +1,36 @@
+"""Lists the steps of the migration, in their order."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.store import Edit, Store
+from kvorum.upgrade import api_quirks, failovers, intent_logs, state_files
+
+NodeStep = Callable[[Store, Path], None]
+"""Migrates files in this node's state folder. It blocks, and raises ``KvorumError`` or ``OSError``.
+
+The node may lack quorum, so the step only reads the store.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreStep:
+    """Migrates one old form in the store. Several nodes may do that at once."""
+
+    changes: Callable[[Store], Iterable[Callable[[Edit], None]]]
+    """Yields a function for each transaction that is still needed. That function looks at the data again."""
+    returns_in: tuple[str, ...] = ()
+    """The files and folders in which the old form can appear while the daemon runs."""
+    after_last_node: bool = False
+    """Whether the step waits until all nodes are upgraded, because the previous release needs the form."""
+
+
+NODE_STEPS: tuple[NodeStep, ...] = (state_files.migrate, intent_logs.forget_bases)
+STORE_STEPS = (
+    StoreStep(failovers.changes, returns_in=(failovers.JOURNALS,)),
+    StoreStep(intent_logs.changes),  # after the failovers, because it changes the records that they store
+    StoreStep(api_quirks.changes, returns_in=(api_quirks.FILE,), after_last_node=True),
+)
