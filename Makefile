@@ -37,7 +37,8 @@ PACKAGING := $(shell find packaging -type f -not -path '*/__pycache__/*')
 MANUAL := README.md CHANGELOG.md CONTRIBUTING.md $(shell find docs -name '*.md')
 UI := $(shell find ui -name node_modules -prune -o -type f -print)
 PAGE := src/kvorum/server/page/index.html src/kvorum/server/manual/index.html
-RELEASED := $(shell awk '/^[0-9]/ { print "build/released/kvorum_" $$1 "_amd64.deb" }' packaging/releases)
+# The lab upgrades from the last release. The package must refuse the one before it.
+RELEASED := $(shell tail -n 2 packaging/releases | awk '{ print "build/released/kvorum_" $$1 "_amd64.deb" }')
 AREAS := $(sort $(notdir $(patsubst %/,%,$(dir $(wildcard tests/soak/*/test_*.py)))))
 # These call the product inside lab machines, only in `make soak`. mypy finds their outdated calls sooner.
 MACHINE_SCRIPTS := $(addprefix tests/shared/lab/,held_guests.py lvm_walk.py nas_failover.py storage_walk.py)

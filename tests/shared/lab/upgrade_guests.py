@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
 from typing import Any
 
 from lab_cluster import NODES, form
 from lab_power import DAEMONS, resets
 from lab_replication import sent_mib
 from lab_volumes import path_of
-from upgrade_world import World, checkout, install, logged_in
+from upgrade_world import LAST_RELEASE, World, checkout, install, logged_in, released, running_version
 
 from kvorum.lab import Lab
 
-FIRST, REPLICATED, LAST_STATE, AFTER_FAILOVER, LOST = 1, 2, 3, 4, 255
+FIRST, LAST_STATE, AFTER_FAILOVER, LOST = 1, 3, 4, 255
 """Marks. ``LAST_STATE`` and ``LOST`` are never replicated."""
 WAIT_S = 180.0
 
@@ -144,9 +145,19 @@ def power_on(world: World, node: str) -> None:
 
 def upgrade(world: World, node: str, *vmids: int) -> None:
     """Upgrades a node, and waits until HA protects ``vmids`` there. No guest of any node may restart."""
+    _install(world, node, checkout(), vmids)
+
+
+def go_back(world: World, node: str, *vmids: int) -> None:
+    """Like ``upgrade``, but returns the node to the last release."""
+    _install(world, node, released(LAST_RELEASE), vmids, "--allow-downgrades")
+
+
+def _install(world: World, node: str, package: Path, vmids: Sequence[int], *options: str) -> None:
     before = processes(world)
-    install(world.cluster, node, checkout())
+    install(world.cluster, node, package, *options)
     world.cluster.settled(timeout_s=WAIT_S)
+    assert running_version(world.cluster, node) == package.name.split("_")[1]
     if vmids:
         wait_until_protected(world, node, *vmids)
     assert processes(world) == before

@@ -140,6 +140,13 @@ def released_roots(name: str) -> dict[str, Path]:
     return {"node": cached_root("node", packages, package, offered=OFFERED)}
 
 
+def running_version(cluster: Cluster, node: str) -> str:
+    """Returns the version of the daemon that answers on a node."""
+    answer = cluster.get(node, "/version")
+    assert isinstance(answer, dict)
+    return bytes.fromhex(answer["repoid"]).decode()
+
+
 def logged_in(cluster: Cluster) -> World:
     """Returns the cluster with a login as root."""
     context = ssl.create_default_context(cadata=cluster.run_ok("n1", "cat", "/etc/pve/pve-root-ca.pem"))

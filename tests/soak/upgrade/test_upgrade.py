@@ -1,4 +1,4 @@
-"""Tests that an upgrade from any release disturbs no guest and loses no data.
+"""Tests that an upgrade from the last release disturbs no guest and loses no data.
 
 Three nodes run the released package. While guests run and files are written, one node after the other
 installs the package built from this checkout, as docs/upgrade.md describes. The tests then check what was
@@ -20,8 +20,8 @@ from upgrade_world import (
     COMPARED,
     DISKS,
     INTERRUPTED,
+    LAST_RELEASE,
     PASSWORD,
-    RELEASES,
     STOPPED,
     TEMPLATE,
     USER,
@@ -57,7 +57,6 @@ pytestmark = pytest.mark.timeout(1800)
 class UpgradeRecord:
     """The upgraded cluster, and the observations made during the upgrade."""
 
-    release: str
     world: World
     counter: Demonstration
     before: dict[str, dict[str, object]]
@@ -72,16 +71,10 @@ class UpgradeRecord:
     interrupted_migration: tuple[bool, bool] = (False, False)
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def release(request: pytest.FixtureRequest) -> str:
-    """The version from which the cluster is upgraded."""
-    return str(request.param)
-
-
 @pytest.fixture(scope="module")
-def old(release: str, make_module_lab: Callable[..., Lab]) -> Iterator[World]:
+def old(make_module_lab: Callable[..., Lab]) -> Iterator[World]:
     """A cluster of the released version, with typical user data."""
-    lab = make_module_lab(Plan(4), roots=released_roots(f"kvorum_{release}_amd64.deb"))
+    lab = make_module_lab(Plan(4), roots=released_roots(LAST_RELEASE))
     try:
         yield populate(form(lab))
     finally:
@@ -89,14 +82,14 @@ def old(release: str, make_module_lab: Callable[..., Lab]) -> Iterator[World]:
 
 
 @pytest.fixture(scope="module")
-def upgraded(release: str, old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradeRecord]:
+def upgraded(old: World, tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradeRecord]:
     """The cluster after the rolling upgrade."""
     cluster, counter = old.cluster, make_counting_guest(old.cluster)
     with counter.watched(echo_interval_s=0.2) as watches:
         counter.start(watches)
         start = time.monotonic()
         take_snapshots(old, counter.vmid, watches)
-        record = UpgradeRecord(release, old, counter, read_stored_data(old))
+        record = UpgradeRecord(old, counter, read_stored_data(old))
         with writing(cluster, tmp_path_factory.mktemp("written")) as written:
             upgrade_all(record, watches)
         record.written, record.after = written, read_stored_data(old)
@@ -116,18 +109,11 @@ def take_snapshots(world: World, vmid: int, watches: Watches) -> None:
 
 
 def upgrade_all(record: UpgradeRecord, watches: Watches) -> None:
-    """Upgrades one node after the other, and migrates guests in both directions if the release allows."""
+    """Upgrades one node after the other, and migrates guests in both directions."""
     counter = record.counter
     upgrade(record, "n1", counter.vmid)
     downgrade(record, "n1")
     upgrade(record, "n1", counter.vmid)
-    if record.release != RELEASES[-1]:
-        refusal = record.world.cluster.fails("n1", "qm", "migrate", str(counter.vmid), "n2", "--online", "1")
-        assert f"n2 and n3 have {record.release}. Upgrade n2 and n3." in refusal
-        upgrade_during_migration(record, INTERRUPTED)  # two old nodes still migrate between themselves
-        upgrade(record, "n2", DISKS)
-        move_disks(record, "n2", "n3")
-        return
     move(record, "n1", "n2", watches)  # from new to old
     move_disks(record, "n2", "n1")  # from old to new
     upgrade(record, "n2", counter.vmid)
@@ -150,7 +136,7 @@ def upgrade(record: UpgradeRecord, node: str, vmid: int) -> None:
 
 def downgrade(record: UpgradeRecord, node: str) -> None:
     """Take a node back to the released version while the others have not been upgraded yet."""
-    package = released(f"kvorum_{record.release}_amd64.deb")
+    package = released(LAST_RELEASE)
     record.upgrades[node].append(install(record.world.cluster, node, package, "--allow-downgrades"))
     record.world.cluster.settled()
     check_all_reachable(record.world)
@@ -237,10 +223,9 @@ def test_the_newest_entries_of_the_clusters_log_are_kept(upgraded: UpgradeRecord
     """Check that the cluster log still has its entries from before the upgrade.
 
     Each node keeps only its newest ``MAX_LOG_ENTRIES`` entries, so the upgrade may have pushed older ones
-    out. n1 is not checked, because the test downgraded it, and 0.1.0 loses its entries at each
-    restart.
+    out.
     """
-    for node in ("n2", "n3"):
+    for node in NODES:
         before, after = (
             {key: int(key.split()[1]) for key in log if key.startswith(f"{node} ")}
             for log in (upgraded.before["log"], upgraded.after["log"])
@@ -308,8 +293,7 @@ def test_a_node_joins_by_an_old_token_and_an_older_release_needs_its_upgrade_fir
     link = ("--link0", address(cluster.lab, "n4", 0), "--link1", address(cluster.lab, "n4", 1))
     peer = address(cluster.lab, "n1", 0)
     join = ("pvecm", "add", peer, "--token", upgraded.world.join_token, *link)
-    if upgraded.release in ("0.1.0", "0.2.0", "0.3.0"):  # they have the first join protocol
-        assert "upgrade the older" in cluster.fails("n4", *join)
-        install(cluster, "n4", checkout())
+    assert "of the join protocol, this node uses version 2; upgrade the older" in cluster.fails("n4", *join)
+    install(cluster, "n4", checkout())
     cluster.run_ok("n4", *join)
     cluster.settled((*NODES, "n4"))

@@ -1,8 +1,8 @@
 """Tests a rolling upgrade from the previous release, with HA and replication on.
 
-The nodes are upgraded in the order n3, n1, n2. HA's manager is n1, so both versions decide a failover. One
-guest travels between the versions. The others keep what the previous release has stored: a pending failover,
-last states, and a replica without a job.
+The nodes are upgraded in the order n3, n1, n2, and n3 goes back once. HA's manager is n1, so both versions
+decide a failover. One guest travels between the versions. The others keep what the previous release has
+stored: a pending failover, kept replicas, and a replica without a job.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from upgrade_guests import (
     assert_mark,
     copies,
     create,
+    go_back,
     migrate,
     post,
     power_on,
@@ -131,6 +132,15 @@ def keep_the_hardware_on_both_versions(world: World) -> None:
     cluster.remove(PLAIN)
 
 
+def take_the_first_node_back_once(world: World) -> None:
+    move(world, "n2", "n3", 20)
+    for change, mark in ((go_back, 21), (upgrade, 22)):
+        change(world, "n3", TRAVELLER)
+        write(world, "n3", TRAVELLER, mark)
+        replicate(world, "n3", "n2", TRAVELLER)
+    move(world, "n3", "n2", 23)
+
+
 def fail_over_from_an_old_node(world: World) -> None:
     cluster = world.cluster
     cluster.run_ok("n2", "pvesr", "disable", f"{PENDING}-0")
@@ -194,6 +204,7 @@ STEPS = (
     use_the_previous_release,
     upgrade_the_first_node,
     keep_the_hardware_on_both_versions,
+    take_the_first_node_back_once,
     fail_over_from_an_old_node,
     upgrade_the_manager_during_a_failover,
     migrate_in_both_directions,

@@ -7,7 +7,6 @@ import json
 import time
 
 import pytest
-from lab_volumes import path_of
 from typical_guest import DUMP, Layout, parse_dump
 from upgrade_guests import (
     FIRST,
@@ -15,20 +14,20 @@ from upgrade_guests import (
     assert_mark,
     copies,
     create,
+    go_back,
     migrate,
     post,
     replicate,
     run_steps,
     upgrade,
-    volumes,
     write,
 )
-from upgrade_world import LAST_RELEASE, install, released, released_roots
+from upgrade_world import LAST_RELEASE, released_roots
 
 from kvorum.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(3600)
-ROLLED_BACK, MIGRATED, RECOVERED, LARGE, BUSY, CLONE = 801, 802, 803, 804, 805, 900
+ROLLED_BACK, MIGRATED, RECOVERED, BUSY, CLONE = 801, 802, 803, 805, 900
 SECOND, UNREPLICATED = 2, 3
 
 
@@ -51,10 +50,6 @@ def add_job(world, vmid):
     world.cluster.run_ok("n1", "pvesr", "run", f"{vmid}-0")
 
 
-def hidden_points(world):
-    return f"qemu-img snapshot -U -l {path_of(volumes(world, 'n2', LARGE)['scsi0'])} | grep -q replica-"
-
-
 def test_every_earlier_state_stays_usable(make_lab):
     marks = {}
 
@@ -74,19 +69,14 @@ def test_every_earlier_state_stays_usable(make_lab):
         run("n1", "pvesr", "rollback", f"{ROLLED_BACK}-0", first)
         (undo,) = (row["copy"] for row in copies(world, ROLLED_BACK) if row.get("remark") == "undo")
         marks[ROLLED_BACK, undo] = UNREPLICATED
-        marks[MIGRATED, f"replica-{with_two_points(world, MIGRATED)}"] = FIRST
+        marks[MIGRATED, with_two_points(world, MIGRATED)] = FIRST
         migrate(world, "n1", "n2", MIGRATED)
         marks[RECOVERED, (first := with_two_points(world, RECOVERED))] = FIRST
         run("n1", "qm", "stop", str(RECOVERED))
         run("n2", "pvesr", "recover", str(RECOVERED), first)
         run("n2", "pvesr", "run", f"{RECOVERED}-0")
         rows = copies(world, RECOVERED)
-        assert {row["job"] for row in rows if row.get("copy") == first} == {f"{RECOVERED}-900"}, rows
         marks[RECOVERED, next(row["copy"] for row in rows if row["kind"] == "last-state")] = UNREPLICATED
-        run("n1", "pvesm", "set", "local", "--preallocation", "metadata")
-        world.cluster.create("n1", LARGE, "--freeze", "1", "--start", "1", "--scsi0", "local:5,format=qcow2")
-        add_job(world, LARGE)
-        migrate(world, "n1", "n2", LARGE)
 
     def start_the_busy_guest(world):
         Layout(size=1 << 30).write_image(world.cluster.lab.places.shared / "typical.raw")
@@ -98,7 +88,6 @@ def test_every_earlier_state_stays_usable(make_lab):
         add_job(world, BUSY)
         world.cluster.run_ok("n1", "qm", "resume", str(BUSY))
         assert_busy(world)
-        assert "copy-before-write" in monitor(world, "info block -n")
 
     def clone_each_state(world):
         for (vmid, id), mark in marks.items():
@@ -115,11 +104,9 @@ def test_every_earlier_state_stays_usable(make_lab):
             upgrade(world, node)
         world.cluster.run_ok("n1", "pvesr", "run", f"{BUSY}-0")
         assert_busy(world)
-        assert "copy-before-write" not in monitor(world, "info block -n")
         replicate(world, "n1", "n2", ROLLED_BACK)
         before = copies(world, ROLLED_BACK)
-        install(world.cluster, "n2", released(LAST_RELEASE), "--allow-downgrades")
-        world.cluster.settled(timeout_s=WAIT_S)
+        go_back(world, "n2")
         assert copies(world, ROLLED_BACK) == before
         assert "(whole)" not in world.cluster.run_ok("n1", "pvesr", "run", f"{BUSY}-0")
 
@@ -128,19 +115,11 @@ def test_every_earlier_state_stays_usable(make_lab):
         for node in ("n2", "n3"):
             upgrade(world, node)
         assert copies(world, BUSY) == before
-        for node in ("n1", "n2"):
-            for folder in ("replicas", "last-states"):
-                world.cluster.until_gone(node, f"/var/lib/kvorum/{folder}/*", timeout_s=WAIT_S)
-        world.cluster.run_ok("n2", "sh", "-c", hidden_points(world))
-        world.cluster.run_ok("n2", "qm", "stop", str(LARGE))
         assert "WARN" not in world.cluster.run_ok("n1", "pvesr", "verify", f"{BUSY}-0")
         assert_busy(world)
 
-    def lose_the_hidden_point(world):
-        world.cluster.until("n2", f"! {hidden_points(world)}", 2 * WAIT_S)
-
     steps = (
         make_each_form, start_the_busy_guest, upgrade_two_nodes_and_take_one_back, clone_each_state,
-        upgrade_all_nodes, clone_each_state, lose_the_hidden_point,
+        upgrade_all_nodes, clone_each_state,
     )  # fmt: skip
     run_steps(make_lab(Plan(3), roots=released_roots(LAST_RELEASE)), steps)

@@ -17,7 +17,7 @@ import pytest
 from lab_cluster import Cluster, roots_of
 from lab_containers import offered
 from lab_firewall import DROP_EVERYTHING, page_answers, until_status
-from upgrade_world import LAST_RELEASE, checkout, install, released_roots
+from upgrade_world import LAST_RELEASE, checkout, install, released_roots, running_version
 
 import kvorum
 from kvorum.lab import Lab, templates
@@ -92,7 +92,7 @@ def upgrade_while_it_runs(site: Journey) -> None:
     for node in NODES:
         install(site, node, checkout())
         site.wait(node, "pvesm status")
-        assert bytes.fromhex(site.get(node, "/version")["repoid"]).decode() == kvorum.__version__
+        assert running_version(site, node) == kvorum.__version__
     assert site.get("n1", status)["pid"] == pid
 
 
