@@ -75,17 +75,18 @@ def refuse_to_join_a_cluster_that_is_not_upgraded(cluster: Cluster) -> None:
 
 
 def stop_the_clusters_update_at_its_first_node(cluster: Cluster) -> None:
-    before = state(cluster, "n2")
+    before = state(cluster, "n3")
     package = install_command(cluster, checkout())[-1]
     output = cluster.fails("n1", "pvecm", "upgrade", "start", "--package", package, "--yes", timeout_s=WAIT_S)
     print(output, flush=True)
-    assert "n2 could not install its updates: " in output
-    assert state(cluster, "n2") == before
+    assert "n3 could not install its updates: " in output
+    assert state(cluster, "n3") == before
     (task,) = json.loads(
-        cluster.run_ok("n2", "pvenode", "task", "list", "--errors", "1", "--output-format", "json")
+        cluster.run_ok("n3", "pvenode", "task", "list", "--errors", "1", "--output-format", "json")
     )
-    assert f"Too old: n3 ({OLD})." in cluster.run_ok("n2", "pvenode", "task", "log", task["upid"])
+    assert f"This node has Kvorum {OLD}" in cluster.run_ok("n3", "pvenode", "task", "log", task["upid"])
     cluster.run_ok("n1", "pvecm", "upgrade", "cancel")
+    cluster.run_ok("n1", "pvecm", "upgrade", "forget")
 
 
 def refuse_beside_an_old_member_that_is_off(cluster: Cluster) -> None:
