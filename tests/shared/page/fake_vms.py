@@ -15,6 +15,7 @@ from fake_world import WORLD, Json, Refused, answer_with, data, refuse
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
+from kvorum.interface import JsonBoolean
 from kvorum.lifecycle.vm.console.preview import shrink
 
 
@@ -243,10 +244,11 @@ async def screenshot(request: web.Request) -> web.Response:
 
 async def migrate_check(request: web.Request) -> web.Response:
     _, guest = guest_of(request)
-    running = guest["status"] == "running"
+    running = JsonBoolean(guest["status"] == "running")
     values = [str(value) for value in details_of(request).settings.values()]
     local = [
-        {"volid": text.partition(",")[0], "cdrom": "media=cdrom" in text, "is_unused": False, "size": 0}
+        {"volid": text.partition(",")[0], "cdrom": JsonBoolean("media=cdrom" in text)}
+        | {"is_unused": JsonBoolean.FALSE, "size": 0}
         for text in values
         if text.startswith("local:")
     ]
@@ -257,7 +259,7 @@ async def migrate_check(request: web.Request) -> web.Response:
     }
     others = sorted(request.app[WORLD].online - {guest["node"], *refused})
     answer: Json = {"running": running, "local_disks": local, "local_resources": [], "allowed_nodes": others}
-    answer |= {"mapped-resources": [], "mapped-resource-info": {}, "has-dbus-vmstate": False}
+    answer |= {"mapped-resources": [], "mapped-resource-info": {}, "has-dbus-vmstate": JsonBoolean.FALSE}
     return data(answer | {"warnings": {}, "unknown": {}} | findings | {"not_allowed_nodes": refused})
 
 
