@@ -28,6 +28,7 @@ from kvorum.settings import members, record, restoring, shelves
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership, restore_marker
 from kvorum.tasks import TaskRunner
+from kvorum.upgrade.service import Upgrade
 
 PATH, VZDUMP = "/kvorum/cluster/settings", "/nodes/n1/vzdump"
 
@@ -111,6 +112,22 @@ async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nod
         assert await new.codes() == ["settings-waiting"]
         await new.run("POST", f"{PATH}/release", {"forget": 1})
         assert await new.codes() == []
+
+
+async def test_the_settings_of_an_earlier_release_are_migrated_by_their_restore(
+    three_nodes: ThreeNodes,
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Upgrade, "_migrate_if_quorate", AsyncMock())  # so that only the restore migrates
+        for node in three_nodes.nodes.values():
+            await node.restart_daemon()
+        await three_nodes.store.write("datacenter.cfg", "api-quirks: clients\nkeyboard: de\n")
+        await three_nodes.run("POST", VZDUMP, {"settings": 1, "storage": "shared"})
+        key = await three_nodes.call("POST", f"{PATH}/key")
+        assert "api-quirks" in three_nodes.store.read("datacenter.cfg").text
+        async with fresh_after(three_nodes) as new:
+            await new.run("POST", f"{PATH}/restore", {"keyfile": key, "yes": 1})
+            assert new.store.read("datacenter.cfg").text == "keyboard: de\n"
 
 
 @pytest.mark.parametrize("kind", ["dir", pytest.param("restic", marks=needs_restic), "pbs"])
