@@ -51,6 +51,7 @@ JOBLESS = 821
 """A guest on n1 whose replica on n2 has lost its job."""
 PLAIN = 832
 """A q35 guest that the previous release has started."""
+HAS_OLD_OPTION = "grep -q '^api-quirks: clients' /etc/pve/datacenter.cfg"
 HOLD = "/usr/local/hold-the-switch"
 """It lies below /usr, because the sandbox of qemu-img shows nothing else."""
 HELD_QEMU_IMG = f"""#!/bin/sh
@@ -105,6 +106,7 @@ def hardware(world: World, node: str, vmid: int) -> list[str]:
 
 
 def use_the_previous_release(world: World) -> None:
+    world.cluster.run_ok("n1", "pvesh", "set", "/cluster/options", "--api-quirks", "clients")
     devices = ("--machine", "q35", "--net0", "virtio", "--ide2", "none,media=cdrom", "--agent", "1")
     disks = ("--scsihw", "virtio-scsi-single", "--scsi1", "none,media=cdrom", "--sata0", "none,media=cdrom")
     world.cluster.create("n3", PLAIN, *devices, *disks, "--freeze", "1", "--start", "1")
@@ -179,7 +181,9 @@ def fail_over_to_an_old_node(world: World) -> None:
 
 def upgrade_the_last_node(world: World) -> None:
     cluster = world.cluster
+    cluster.run_ok("n2", "sh", "-c", HAS_OLD_OPTION)  # the last old node still needs it
     upgrade(world, "n2", TRAVELLER)
+    cluster.until("n2", f"! {HAS_OLD_OPTION}", WAIT_S)
     for vmid, primary in ((TRAVELLER, "n2"), (PENDING, "n1"), (FAILED, "n1")):
         assert json.loads(cluster.run_ok("n1", "cat", f"/etc/pve/copies/{vmid}"))["primary"] == primary
 
