@@ -45,7 +45,7 @@ class Sampler:
             version=kvorum.__version__,
             accelerator=self._accelerator(),
             wait=cpu_fraction(_iowait_and_total(self._times), _iowait_and_total(times)),
-            features=features.own_advertised(kvorum.__version__).features or (),
+            features=features.own_advertised(kvorum.__version__).features,
         )
         self._times = times
         return self.record

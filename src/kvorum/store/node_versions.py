@@ -22,7 +22,6 @@ from kvorum.core.features import (
     parse_version_file,
     render_version_file,
     version_file_path,
-    version_file_writer,
 )
 from kvorum.core.reconciler import until
 from kvorum.store.api import Expect, Operation, Store, Write
@@ -51,24 +50,6 @@ def node_versions(store: Store) -> NodeVersions:
     )
 
 
-def check_peers(store: Store, activity: str) -> None:
-    """Raise ``KvorumError`` if a member is older than the previous release, even an offline one.
-
-    ``activity`` begins the message, such as ``Migration``.
-    """
-    if message := node_versions(store).too_old_message(activity):
-        raise KvorumError(message)
-
-
-def old_manager_message(store: Store) -> str:
-    """Returns a message if a member's HA manager would ignore waivers and late watchdogs, or "".
-
-    An old node can arm HA itself, so ``check_peers`` is not enough. A node of unknown version does not
-    count: 0.2 records its version, and 0.1 has no HA.
-    """
-    return node_versions(store).too_old_message("HA", only_known=True)
-
-
 async def need_feature(store: Store, feature: Feature) -> None:
     """Raise ``KvorumError`` if a node lacks a feature.
 
@@ -92,11 +73,11 @@ async def need_feature(store: Store, feature: Feature) -> None:
 async def update_version_files(store: Store) -> None:
     """Update the version.json of each online node.
 
-    Only one node in the cluster does this, chosen by ``version_file_writer``. On the other nodes, the call
-    does nothing. Raises like ``Store.transact``, except that a conflict is ignored.
+    Only the first online node in alphabetical order does this. On the other nodes, the call does nothing.
+    Raises like ``Store.transact``, except that a conflict is ignored.
     """
     membership, published = store.membership, _published(store)
-    if membership.cluster is None or not membership.quorate or version_file_writer(published) != store.node:
+    if membership.cluster is None or not membership.quorate or min(published) != store.node:
         return
     configuration = store.read(CONFIGURATION)
     if configuration is None:
@@ -137,7 +118,7 @@ def _published(store: Store) -> dict[str, Advertised]:
 
 class _Record(TypedDict, total=False):
     version: str
-    features: tuple[str, ...] | None
+    features: tuple[str, ...]
 
 
 def _parse_record(record: bytes) -> Advertised | None:

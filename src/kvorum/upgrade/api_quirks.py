@@ -9,7 +9,7 @@ from kvorum.node import datacenter
 from kvorum.store import Edit, Store
 
 FILE = datacenter.FILE
-_OPTION = "api-quirks"
+_OPTION = datacenter.RETIRED_OPTION
 
 
 def changes(store: Store) -> Iterator[Callable[[Edit], None]]:

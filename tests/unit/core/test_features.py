@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-
 import pytest
 
 from kvorum.core import features
@@ -14,11 +12,10 @@ from kvorum.core.features import (
     NodeVersions,
     parse_version_file,
     render_version_file,
-    version_file_writer,
 )
 
-HA = Feature("ha", "High availability", "0.2")
-NEW, OLD = Advertised("0.2.0", ("ha",)), Advertised("0.1.0")
+HA = Feature("ha", "High availability", "0.7")
+NEW, OLD = Advertised("0.7.0", ("ha",)), Advertised("0.6.0")
 
 
 def cluster(*advertised: Advertised, off: tuple[str, ...] = ()) -> NodeVersions:
@@ -38,24 +35,24 @@ def test_a_feature_that_all_nodes_have_may_be_used() -> None:
 @pytest.mark.parametrize(
     ("nodes", "message"),
     [
-        (cluster(NEW, NEW, OLD), "High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0."),
-        (cluster(NEW, OLD, OLD), "High availability needs Kvorum 0.2 on all nodes; n2 and n3 have 0.1.0."),
+        (cluster(NEW, NEW, OLD), "High availability needs Kvorum 0.7 on all nodes; n3 has 0.6.0."),
+        (cluster(NEW, OLD, OLD), "High availability needs Kvorum 0.7 on all nodes; n2 and n3 have 0.6.0."),
         (
-            cluster(NEW, OLD, Advertised("0.1.1"), OLD),
-            "High availability needs Kvorum 0.2 on all nodes; n2 and n4 have 0.1.0, n3 has 0.1.1.",
+            cluster(NEW, OLD, Advertised("0.6.1"), OLD),
+            "High availability needs Kvorum 0.7 on all nodes; n2 and n4 have 0.6.0, n3 has 0.6.1.",
         ),
         (
             cluster(NEW, Advertised()),
-            "High availability needs Kvorum 0.2 on all nodes; n2 has not reported its version yet.",
+            "High availability needs Kvorum 0.7 on all nodes; n2 has not reported its version yet.",
         ),
         (
             cluster(NEW, OLD, OLD, off=("n3",)),
-            "High availability needs Kvorum 0.2 on all nodes; n2 has 0.1.0, n3 is off and last had 0.1.0. "
+            "High availability needs Kvorum 0.7 on all nodes; n2 has 0.6.0, n3 is off and last had 0.6.0. "
             "Upgrade n3 after the next start, or remove it from the cluster (pvecm delnode).",
         ),
         (
             cluster(NEW, Advertised(), off=("n2",)),
-            "High availability needs Kvorum 0.2 on all nodes; n2 is off and has not reported its version. "
+            "High availability needs Kvorum 0.7 on all nodes; n2 is off and has not reported its version. "
             "Upgrade n2 after the next start, or remove it from the cluster (pvecm delnode).",
         ),
     ],
@@ -78,8 +75,8 @@ def test_an_offline_node_counts_with_its_last_known_features() -> None:
         (cluster(Advertised()), ""),
         (
             cluster(OLD, NEW, OLD),
-            "The nodes have different versions of Kvorum: n2 has 0.2.0, n1 and n3 have 0.1.0. "
-            "Upgrade n1 and n3 to 0.2.0.",
+            "The nodes have different versions of Kvorum: n2 has 0.7.0, n1 and n3 have 0.6.0. "
+            "Upgrade n1 and n3 to 0.7.0.",
         ),
         (
             cluster(Advertised("0.10.0"), Advertised("0.9.1")),
@@ -91,7 +88,7 @@ def test_different_versions_are_reported_with_the_nodes_to_upgrade(nodes: NodeVe
     assert nodes.version_mismatch_message() == message
 
 
-@pytest.mark.parametrize("advertised", [NEW, OLD, Advertised("0.2.0", ()), Advertised("0.2.0", ("a", "b"))])
+@pytest.mark.parametrize("advertised", [NEW, OLD, Advertised("0.7.0", ()), Advertised("0.7.0", ("a", "b"))])
 def test_a_note_survives_a_round_trip(advertised: Advertised) -> None:
     assert parse_version_file(render_version_file(advertised)) == advertised
 
@@ -102,35 +99,16 @@ def test_an_unreadable_note_is_ignored(text: str) -> None:
 
 
 def test_a_note_of_a_later_version_may_hold_more() -> None:
-    assert parse_version_file('{"version": "0.3.0", "features": ["x"], "more": {}}') == Advertised(
-        "0.3.0", ("x",)
+    assert parse_version_file('{"version": "0.8.0", "features": ["x"], "more": {}}') == Advertised(
+        "0.8.0", ("x",)
     )
 
 
-def test_the_first_node_that_knows_notes_writes_them() -> None:
-    assert version_file_writer({"n3": NEW, "n1": OLD, "n2": NEW._replace(features=())}) == "n2"
-    assert version_file_writer({"n1": OLD}) is None
-
-
-def test_a_node_advertises_each_feature_once_and_keeps_those_of_released_versions() -> None:
-    names = features.own_advertised("0.5.0").features or ()
-    assert len(set(names)) == len(names) and {feature.name for feature in features.FEATURES} < set(names)
-    assert hashlib.sha256(" ".join(names[:40]).encode()).hexdigest()[:16] == "af027d7d751e2d8b"  # as in 0.4.0
-
-
-@pytest.mark.parametrize(
-    ("version", "online", "named"),
-    [
-        ("0.5.0", True, ""),
-        ("0.4.0", True, "n2 has 0.4.0. Upgrade n2."),
-        ("0.10.0", False, ""),
-        ("", True, ""),
-        ("0.2.0", True, "n2 has 0.2.0. Upgrade n2."),
-        ("0.1.0", False, "n2 is off and last had 0.1.0. Upgrade n2 after the next start"),
-        ("", False, "n2 is off and has not reported its version. Upgrade n2 after the next start"),
-    ],
-)
-def test_a_node_before_the_previous_release_is_too_old(version: str, online: bool, named: str) -> None:
-    message = NodeVersions([NodeVersion("n2", online, Advertised(version))]).too_old_message("Migration")
-    assert message.startswith(f"Migration needs Kvorum 0.5 or later on all nodes; {named}") == bool(named)
-    assert bool(message) == bool(named)
+def test_a_node_advertises_its_features_and_all_that_the_previous_release_checks() -> None:
+    checked = """
+        api-quirks backup-places client-types disk-states dotted-variables filter-nodes forward-ranges networks
+        patient-timing quiet-runs second-copies selftest settings-backup sleep small-mtu snapshot-jobs
+        state-index thinned-points
+    """
+    expected = [*checked.split(), *(feature.name for feature in features.FEATURES)]
+    assert sorted(features.own_advertised("0.7.0").features) == sorted(set(expected)) == sorted(expected)

@@ -33,8 +33,8 @@ from kvorum.store.node_versions import need_feature, node_versions, update_versi
 NAMES = ("n1", "n2", "n3")
 MEMBERS = tuple(Member(name, number, f"10.0.0.{number}", True) for number, name in enumerate(NAMES, 1))
 HERE = own_advertised(kvorum.__version__)
-RELEASED = {"version": "0.1.0", "cpu": 0.5}
-"""Part of the record that version 0.1.0 publishes. ``cpu`` stands for the fields that the reader ignores."""
+RELEASED = {"version": "0.6.0", "cpu": 0.5}
+"""Part of the record that version 0.6.0 publishes. ``cpu`` stands for the fields that the reader ignores."""
 
 
 class Cluster(MemoryStore):
@@ -77,36 +77,36 @@ def texts(store: Cluster) -> dict[str, Advertised]:
 
 
 async def test_each_node_counts_with_its_published_record(store: Cluster) -> None:
-    store.publish_as("n2", version="0.3.0", features=["x"], wait=0.1)
+    store.publish_as("n2", version="0.8.0", features=["x"], wait=0.1)
     store.publish_as("n3", **RELEASED)
     assert store.advertised_by_node() == {
         "n1": HERE,
-        "n2": Advertised("0.3.0", ("x",)),
-        "n3": Advertised("0.1.0"),
+        "n2": Advertised("0.8.0", ("x",)),
+        "n3": Advertised("0.6.0"),
     }
 
 
 async def test_a_node_that_is_off_is_remembered(store: Cluster) -> None:
-    store.publish_as("n2", version="0.3.0", features=["x"])
+    store.publish_as("n2", version="0.8.0", features=["x"])
     store.publish_as("n3", **RELEASED)
     await update_version_files(store)
-    assert texts(store) == {"n1": HERE, "n2": Advertised("0.3.0", ("x",)), "n3": Advertised("0.1.0")}
+    assert texts(store) == {"n1": HERE, "n2": Advertised("0.8.0", ("x",)), "n3": Advertised("0.6.0")}
     store.switch_off("n2", "n3")
     assert store.advertised_by_node() == {
         "n1": HERE,
-        "n2": Advertised("0.3.0", ("x",)),
-        "n3": Advertised("0.1.0"),
+        "n2": Advertised("0.8.0", ("x",)),
+        "n3": Advertised("0.6.0"),
     }
     assert [version.online for version in node_versions(store).nodes] == [True, False, False]
 
 
 async def test_an_online_nodes_record_overrides_its_note(store: Cluster) -> None:
     """A node that was downgraded no longer has the features that the store has noted for it."""
-    await store.write(version_file_path("n2"), render_version_file(Advertised("0.2.0", ("x",))))
+    await store.write(version_file_path("n2"), render_version_file(Advertised("0.7.0", ("x",))))
     store.publish_as("n2", **RELEASED)
-    assert store.advertised_by_node()["n2"] == Advertised("0.1.0")
+    assert store.advertised_by_node()["n2"] == Advertised("0.6.0")
     await update_version_files(store)
-    assert texts(store)["n2"] == Advertised("0.1.0")
+    assert texts(store)["n2"] == Advertised("0.6.0")
 
 
 async def test_an_unreadable_record_is_ignored(store: Cluster) -> None:
@@ -125,12 +125,12 @@ async def test_one_node_writes_for_all() -> None:
     second = Cluster("n2")
     await second.write("corosync.conf", "")
     await second.write("nodes/n2/pve-ssl.pem", "")
-    second.publish_as("n1", version="0.2.0", features=[])
+    second.publish_as("n1", version="0.7.0", features=[])
     await update_version_files(second)
     assert texts(second) == {}
-    second.publish_as("n1", **RELEASED)
+    second.switch_off("n1")
     await update_version_files(second)
-    assert texts(second) == {"n2": HERE}, "n1 has no folder"
+    assert texts(second) == {"n2": HERE}
 
 
 async def test_a_node_that_has_left_gets_no_folder_again(store: Cluster) -> None:
