@@ -43,7 +43,7 @@ ODD_NAMES = (
     "Größe 日本",
 )
 """The names of the guests from 101 on."""
-NODE = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=4, disk=3, maxdisk=4, uptime=5, version="0.3.0", wait=0.1)
+NODE = NodeRecord(cpu=0.25, maxcpu=4, mem=1, maxmem=4, disk=3, maxdisk=4, uptime=5, version="0.7.0", wait=0.1)
 WEB = GuestRecord(
     vmid=100,
     name="web",

@@ -42,7 +42,7 @@ class Upgrades(World):
         self.packages = dict.fromkeys(self.nodes, package)
 
     def wire_of(self, node: Node) -> Wire:
-        oldest, newest = package = self.packages[node.id]
+        oldest, newest = self.packages[node.id]
         name = f"{newest}.0"
         return Wire(name, {version: ALL_FORMATS[version] for version in range(oldest, newest + 1)})
 

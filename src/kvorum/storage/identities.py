@@ -55,8 +55,7 @@ class VmIdentity:
     def owns(self, token: str | None, at: float) -> bool:
         """Returns whether a replica or a last state is of this VM.
 
-        ``token`` is the identity that the copy carries. Kvorum 0.2 stores none, so the copy's time ``at``
-        decides then.
+        ``token`` is the identity that the copy carries. If the copy has none, its time ``at`` decides.
         """
         return token == self.token if token else self.token == ORIGINAL or at > self.since
 

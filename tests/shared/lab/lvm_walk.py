@@ -310,7 +310,7 @@ async def guests_group() -> None:
 
 
 async def small_archive() -> None:
-    """Snapshots leave nothing, those of earlier releases are cleared, and a removed disk comes back."""
+    """Snapshots leave nothing, leftovers of snapshots are cleared, and a removed disk comes back."""
     pool, kind, folder = thin(), storage("lvm"), archive.folder()
     disk, thick = await pool.allocate(100, MIB), await kind.allocate(101, MIB)
     write(kind.path(thick), "mine")

@@ -18,7 +18,7 @@ async def node_status(request: web.Request) -> web.Response:
         | {"memory": {"total": 32 * GIB, "used": 6 * GIB, "free": 26 * GIB, "available": 26 * GIB}}
         | {"swap": {"total": 0, "used": 0, "free": 0}, "boot-info": {"mode": "efi"}}
         | {"rootfs": {"total": 100 * GIB, "used": 83 * GIB, "free": 17 * GIB, "avail": 17 * GIB}}
-        | {"pveversion": "kvorum/0.2.0", "kvorum": {"accelerator": "kvm"}}
+        | {"pveversion": "kvorum/0.7.0", "kvorum": {"accelerator": "kvm"}}
         | {"kversion": "Linux 6.12.48-amd64 #1 SMP", "current-kernel": kernel}
     )
 

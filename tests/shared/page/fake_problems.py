@@ -61,7 +61,7 @@ async def release(request: web.Request) -> web.Response:
 
 
 async def version(request: web.Request) -> web.Response:
-    return data({"version": "0.3.0", "release": "0.3", "repoid": "5f000000"})
+    return data({"version": "0.7.0", "release": "0.7", "repoid": "5f000000"})
 
 
 def add_routes(app: web.Application, api: str) -> None:

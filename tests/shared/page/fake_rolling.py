@@ -40,7 +40,7 @@ async def upload(request: web.Request) -> web.Response:
         return web.json_response(
             {"data": None, "message": "The file is the package 'vim', not Kvorum."}, status=500
         )
-    package = {"version": "0.4.1", "sha256": "5f" * 32, "nodes": ["pve", "pve2"]}
+    package = {"version": "0.7.1", "sha256": "5f" * 32, "nodes": ["pve", "pve2"]}
     kept = request.app[PACKAGE]
     return data(
         request.app[WORLD].begin("pve", "clusterpackage", "", [], lambda: kept.update(package=package))

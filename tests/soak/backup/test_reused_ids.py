@@ -167,7 +167,7 @@ async def test_a_vm_from_before_the_identities_keeps_its_backups(three_nodes: Th
     await back_up(cluster, "shared")
     await cluster.store.transact([Delete(identities.path(100))], who="root@pam")
     (label,) = (cluster.root / "shared/dump").glob("*.identity.notes")
-    label.unlink()  # version 0.2 has written neither of the two files
+    label.unlink()  # an old backup has neither of the two files
 
     (old,) = await listed(cluster, "shared", "backup", ANN)
     await cluster.run("POST", CREATE, {"vmid": 101, "pool": "ann", "archive": old}, user=ANN)

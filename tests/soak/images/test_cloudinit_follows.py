@@ -111,7 +111,7 @@ async def test_the_nodes_name_servers_reach_the_guest_but_not_its_id(
     assert "no name server" in (await cluster.run("POST", f"{cluster.vm(100)}/status/start")).log
     own, _, servers = first["user"].partition("manage_resolv_conf")
     assert "192.0.2.53" in servers and (await id_of(cluster), (await written(cluster))["user"]) == (id, own)
-    assert "kvorum-instance-id" not in cluster.config(100).settings, "a node of 0.3 must get the same id"
+    assert "kvorum-instance-id" not in cluster.config(100).settings, "the id is derived, and not stored"
     assert not cluster.store.names("priv/cloudinit"), "only Windows needs the password"
 
 

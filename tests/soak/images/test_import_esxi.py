@@ -182,7 +182,7 @@ async def test_an_import_continues_in_the_middle_of_a_snapshot(
 
 
 async def test_a_copy_that_was_begun_in_the_disks_order_is_completed(world: World, esxi: Esxi) -> None:
-    """Version 0.3 has left such copies. Their start has the snapshots' data already."""
+    """An interrupted import may have left such copies. Their start has the snapshots' data already."""
     content, _ = write_chain(esxi, ["SESPARSE"])
     name = "vm-100-import-0123456789ab"
     volume = await world.node.storages.get("local").allocate(100, len(content), "raw", name)

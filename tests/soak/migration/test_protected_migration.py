@@ -13,7 +13,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 from guest_copies import mv
-from msgspec.structs import replace
 from snapshot_histories import KINDS, Guest, add_kinds, tool
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -26,7 +25,6 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.history_sender import HistorySender
 from kvorum.operations.migration.preparation import Preparation
 from kvorum.operations.migration.source import Migration
-from kvorum.operations.migration.target import Incoming
 from kvorum.operations.migration.transfer import MemoryTransfer
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import point_snapshots
@@ -454,19 +452,14 @@ async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_
         ] == present
 
 
-@pytest.mark.parametrize("cause", ["version 0.3", "error"])
 async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_a_warning(
-    three_nodes: ThreeNodes, cause: str
+    three_nodes: ThreeNodes,
 ) -> None:
-    """Version 0.3 ignores the request for the states of an EFI disk."""
-    guest, prepare = await Guest(three_nodes).create("local", efidisk0="local:1"), Incoming.prepare
+    guest = await Guest(three_nodes).create("local", efidisk0="local:1")
     efi = await content(three_nodes, "n1", three_nodes.config(100).disks["efidisk0"].file)
     await three_nodes.replicate(100, "n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
-    if cause == "error":
-        three_nodes.patch.setattr(Preparation, "_clear", AsyncMock(side_effect=KvorumError("no space")))
-    else:
-        three_nodes.patch.setattr(Incoming, "prepare", lambda self, it: prepare(self, replace(it, seeds={})))
+    three_nodes.patch.setattr(Preparation, "_clear", AsyncMock(side_effect=KvorumError("no space")))
     assert "WARN: the restore points of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
     assert await content(three_nodes, "n2", three_nodes.config(100).disks["efidisk0"].file) == efi
     assert not tree.snapshots(three_nodes.config(100))

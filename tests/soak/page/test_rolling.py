@@ -55,10 +55,10 @@ def test_an_uploaded_package_shows_in_the_plan_until_it_is_removed(page: Page, s
     upload(b"vim")
     expect(main).to_contain_text("The file is the package 'vim', not Kvorum.")
     upload(b"kvorum")
-    expect(main).to_contain_text("Kvorum 0.4.1 comes from a package file on pve, pve2.")
+    expect(main).to_contain_text("Kvorum 0.7.1 comes from a package file on pve, pve2.")
     expect(main).not_to_contain_text("not Kvorum")
     main.get_by_role("button", name="Remove the package file").click()
-    expect(main).not_to_contain_text("Kvorum 0.4.1")
+    expect(main).not_to_contain_text("Kvorum 0.7.1")
 
 
 def test_an_update_that_has_ended_with_remarks_is_a_warning(page: Page, server: Any) -> None:

@@ -107,7 +107,7 @@ def test_writes_fail_while_the_store_is_stopped_and_files_under_the_mount_are_sa
         assert "accepted" not in output, output
         # "Read-only file system" is the error if the underlying file system has no immutable folders.
         assert "not permitted" in output or "Read-only file system" in output, output
-    # Make the mount point writable, as it is with package 0.1.0.
+    # Make the mount point writable.
     cluster.run_ok("n1", "/usr/lib/kvorum/bin/python", "-I", "-m", "kvorum.store.fuse.mount_point")
     cluster.run_ok("n1", "sh", "-c", "mkdir /etc/pve/priv && echo x > /etc/pve/priv/lost")
     cluster.run_ok("n1", "systemctl", "start", "pve-cluster")

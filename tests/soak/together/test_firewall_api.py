@@ -175,7 +175,7 @@ async def test_a_file_enabled_by_hand_works_but_an_older_one_waits(three_nodes: 
         await node.kill()
     for name in three_nodes.nodes:
         three_nodes.set_online(name, True)
-    await store.transact([Delete(stored.CONSENT_FILE)])  # as 0.3 has left the files
+    await store.transact([Delete(stored.CONSENT_FILE)])  # nobody has confirmed the files
     for node in three_nodes.nodes.values():
         await node.boot()
     await until(lambda: text(three_nodes, stored.CONSENT_FILE))

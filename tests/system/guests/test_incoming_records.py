@@ -21,7 +21,7 @@ FACTS: Any = None
 """A placeholder for the host's facts, which are not needed because these tests start no guest."""
 TARGET_PATH, SOURCE_PATH = "nodes/n2/qemu-server/100.conf", "nodes/n1/qemu-server/100.conf"
 CONFIG = "memory: 32\nname: t\nscsi0: local:100/vm-100-disk-0.qcow2,size=1M\n"
-VERSION_0_1_0 = (
+SHORTEST_RECORD = (
     '[{"vmid":100,"source":"n1","token":"0123","config":CONFIG,"online":false,"running":false,"disks":[{"key":'
     '"scsi0","volid":"local:100/vm-100-disk-0.qcow2","storage":"local","format":"qcow2","size":1048576,'
     '"shared":false}],"bridges":{},"machine":"","accelerator":"","version":"","memory_mib":32,"key":"",'
@@ -43,7 +43,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         )
     folder = world.nodes["n2"].paths.state / "incoming"
     folder.mkdir(parents=True)
-    (folder / "100.json").write_text(VERSION_0_1_0)
+    (folder / "100.json").write_text(SHORTEST_RECORD)
     yield world
     await world.close()
 
@@ -58,7 +58,9 @@ async def until_no_record(world: World) -> None:
             await asyncio.sleep(0.01)
 
 
-async def test_a_copy_recorded_by_version_0_1_0_is_removed_if_the_guest_stayed(world: World) -> None:
+async def test_a_copy_in_a_record_without_optional_fields_is_removed_if_the_guest_stayed(
+    world: World,
+) -> None:
     await world.shared.write(SOURCE_PATH, CONFIG)
     await world.nodes["n2"].incoming.recover()
     await until_no_record(world)
@@ -88,7 +90,7 @@ async def test_a_failure_is_retried_and_reported_once(world: World, caplog: pyte
     await until_no_record(world)
 
 
-@pytest.mark.parametrize("text", ["{", VERSION_0_1_0.replace("local:100/vm-100-disk-1.qcow2", "nonsense")])
+@pytest.mark.parametrize("text", ["{", SHORTEST_RECORD.replace("local:100/vm-100-disk-1.qcow2", "nonsense")])
 async def test_an_unreadable_record_is_reported_and_kept(
     world: World, text: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -242,7 +242,7 @@ async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
         assert not await guests_naming(storages, VolumeId.parse(name))
 
 
-async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:
+async def test_a_record_without_optional_fields_is_recovered(tmp_path: Path) -> None:
     world, _, _ = await prepare_change(tmp_path, "import")
     folder = world.node.paths.state / "unfinished"
     folder.mkdir(parents=True, exist_ok=True)

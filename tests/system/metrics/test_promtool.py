@@ -24,7 +24,7 @@ async def test_a_node_exports_its_load_and_its_guests_in_a_valid_format(world: W
     values = samples(text)
     assert values["kvorum_quorate",] == values["kvorum_member_online", "n2"] == 1
     assert values["kvorum_node_cpu_usage_ratio", "n1"] == 0.25
-    assert values["kvorum_node_info", "n1", "0.3.0"] == values["kvorum_guest_up", "web", "n1", "100"] == 1
+    assert values["kvorum_node_info", "n1", "0.7.0"] == values["kvorum_guest_up", "web", "n1", "100"] == 1
     assert values["kvorum_guest_disk_read_bytes_total", "web", "n1", "100"] == 7
     assert values["kvorum_storage_used_bytes", "n1", "nas.1"] == 30
     assert {key[1] for key in values if key[0] == "kvorum_guest_up"} == {"web", *ODD_NAMES[1:]}

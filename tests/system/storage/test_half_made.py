@@ -215,7 +215,7 @@ def test_a_name_taken_meanwhile_is_no_longer_recorded(tmp_path: Path) -> None:
     asyncio.run(taken())
 
 
-async def test_a_volume_recorded_by_version_0_1_0_is_removed(tmp_path: Path) -> None:
+async def test_a_volume_in_a_record_without_optional_fields_is_removed(tmp_path: Path) -> None:
     node = await prepared_node(tmp_path)
     half = node.storage_dir / "template/iso/.arriving-1"
     half.parent.mkdir(parents=True, exist_ok=True)

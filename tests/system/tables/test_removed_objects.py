@@ -223,7 +223,7 @@ async def test_the_permissions_on_a_bridge_stay_with_a_warning(three_nodes: Thre
     assert path in await warnings_of(cluster, "DELETE", "/nodes/n1/network/vmbr9")
 
 
-async def test_permissions_that_an_earlier_release_has_left_are_problems(three_nodes: ThreeNodes) -> None:
+async def test_permissions_that_have_outlasted_their_objects_are_problems(three_nodes: ThreeNodes) -> None:
     left = [
         "/storage/a",
         "/mapping/dir/a",

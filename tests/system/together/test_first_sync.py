@@ -40,7 +40,7 @@ async def test_ha_accepts_a_loss_until_the_first_sync(
         assert limit() == 0, "the mode has not changed"
         await cluster.call("PUT", PATH, {"mode": "async"})
         await store.write(FILE, changed(store.read(FILE).text, JOB, {"mode": "sync"}).encode())
-        assert limit() == 0, "an older release leaves such a job"
+        assert limit() == 0, "a stored job may be like this"
         for mode in ("async", "sync"):
             await cluster.call("PUT", PATH, {"mode": mode})
             assert limit() is None

@@ -141,7 +141,7 @@ async def test_a_failed_undo_is_reported_and_does_not_block_the_others(tmp_path:
     assert "undo: b: the peer is gone" in log
 
 
-async def test_a_journal_of_version_0_1_0_is_finished(tmp_path: Path) -> None:
+async def test_a_stored_journal_is_finished(tmp_path: Path) -> None:
     (tmp_path / "j").write_text(
         '{"kind": "test", "state": {"begun": ["a", "b"], "finished": ["a"], "undone": [], "failure": ""}, '
         '"notes": {"configuration": "totem {\\n}\\n", "name": "\\u00e4\\udcff"}}'
@@ -185,8 +185,8 @@ async def _reenter(world: World, journal: Journal) -> None:
         assert state.failure
 
 
-def test_the_steps_have_the_names_that_journals_of_version_0_1_0_have() -> None:
-    """The steps must keep their names, so that a later version can finish a change that 0.1.0 began.
+def test_the_steps_have_the_names_that_stored_journals_have() -> None:
+    """The steps must keep their names, so that a later version can finish an interrupted change.
 
     New steps may be inserted between the listed ones.
     """

@@ -348,7 +348,7 @@ async def test_another_run_of_ifupdown2_is_waited_for(
         await host.run(RELOAD, log)
 
 
-async def test_a_change_that_version_0_1_0_broke_off_is_taken_back(world: World) -> None:
+async def test_an_interrupted_change_in_its_first_stored_form_is_taken_back(world: World) -> None:
     (world.files.etc / "network/interfaces.before").write_text(OLD)
     (world.files.etc / "network/interfaces").write_text(NEW)
     await world.change.recover()

@@ -51,7 +51,7 @@ def test_a_node_without_work_is_skipped_and_one_that_only_needs_its_reboot_comes
 
 
 def test_nodes_with_an_older_kvorum_come_first() -> None:
-    cluster = replace(World.of(3).cluster(), versions={"n1": "0.3.9", "n2": "0.3.10", "n3": "0.3.9"})
+    cluster = replace(World.of(3).cluster(), versions={"n1": "0.7.9", "n2": "0.7.10", "n3": "0.7.9"})
     plan = make_plan(cluster, Options(), last="n1")
     assert order(plan) == ["n3", "n1", "n2"] and [one.code for one in plan.warnings] == ["versions"]
 

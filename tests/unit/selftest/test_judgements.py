@@ -154,7 +154,7 @@ def test_the_anonymous_report_has_no_name_and_no_error_message() -> None:
     values = {"error": "secret at 192.0.2.1", "storage": "secret-nas", "later": "secret", "lost": 3}
     places = [Place("bridge", "secret1", "secretbr"), Place("run", "secret2", "secret-nas")]
     rows = [place.row(code, "secret2", **values) for place in places for code in report.CODES]
-    public = report.anonymous(report.Report("0.5.0", 0, 1, rows, {"secret-nas": "nfs"}, "secret1"))
+    public = report.anonymous(report.Report("0.7.0", 0, 1, rows, {"secret-nas": "nfs"}, "secret1"))
     assert b"secret" not in msgspec.json.encode(public)
     assert re.search(r"run +node2 +nfs1 +FAILED +lost 3 of", report.table(public))
 

@@ -1,6 +1,6 @@
 """Tests that the daemon lists and finishes every kind of interrupted operation.
 
-The records are written as Kvorum 0.2.0 wrote them. Don't adapt them to a new format.
+The records are written as nodes may have stored them. Don't adapt them to a new format.
 """
 
 from __future__ import annotations

@@ -21,14 +21,14 @@ CONFIG = "nodes/n1/qemu-server/100.conf"
 @pytest.mark.parametrize(
     ("file", "token", "at", "is_earlier"),
     [
-        (None, None, 0, False),  # version 0.2 has made both the VM and the replica
+        (None, None, 0, False),  # neither the VM nor the replica has an identity
         (None, "0", 1, False),
         (None, OTHER, 2000, True),
         (MINE, MINE, 1, False),  # a wrong clock does not matter
         (MINE, OTHER, 2000, True),
         (MINE, "0", 2000, True),
         (MINE, None, 1000, True),
-        (MINE, None, 1001, False),  # a node with version 0.2 has replicated a new VM
+        (MINE, None, 1001, False),  # a new VM's replica lacks the identity
         ("", None, 2000, True),
         ("\0\xff nonsense", None, 2000, True),
     ],
@@ -58,7 +58,7 @@ async def test_a_disk_belongs_to_a_vm_that_has_it_as_a_drive(
 ) -> None:
     store, volume = MemoryStore("n1"), VolumeId("local", "100/vm-100-disk-0.raw")
     await store.write(path, text.format(volume) + "\n")
-    assert identities.has_disk(store, volume, shared=shared), "version 0.2 has made this VM"
+    assert identities.has_disk(store, volume, shared=shared), "this VM has no identity"
     await store.write(identities.path(100), MINE)
     assert identities.has_disk(store, volume, shared=shared) is belongs
 

@@ -11,12 +11,12 @@ from storage_api import ROUTER, World
 
 from kvorum.cli.failures import UsageFailure
 from kvorum.cli.file_parameters import resolve_files
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.interface import Identity
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.keys import Key, KeyFile
-from kvorum.store import Member, Membership, edit_files
+from kvorum.store import edit_files
 
 A, B = (hashlib.sha256(name).digest() for name in (b"a", b"b"))
 FILE, CONTENT = "priv/storage/pbs.enc", "/nodes/n1/storage/pbs/content"
@@ -116,14 +116,6 @@ async def test_a_key_never_reaches_the_settings_of_another_kind(world):
     await world.store.write("storage.cfg", "glusterfs: files\n\tcontent iso\n")
     with pytest.raises(ParameterError, match="only a pbs storage"):
         await ask(world, "PUT", "/storage/files", {"encryption-key": key_file(A)})
-
-
-async def test_a_key_needs_the_feature_on_all_nodes(world, server):
-    await ask(world, "POST", "/storage", server.settings())
-    members = (Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.2", False))
-    world.store.set_membership(Membership("c", members, True, 2))
-    with pytest.raises(KvorumError, match=r"Encryption on a Proxmox Backup Server needs Kvorum 0\.5"):
-        await ask(world, "PUT", "/storage/pbs", {"encryption-key": "autogen"})
 
 
 @pytest.mark.parametrize(

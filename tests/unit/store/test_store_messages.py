@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import get_args
 
 import msgspec
 import pytest
@@ -38,7 +37,7 @@ FIRST = {
     api.Membership: (None, "cluster members quorate version reason config_version adoptable"),
     api.Expect: (None, "path version digest"),
 }
-"""The messages that version 0.1.0 sends and understands. Never change them."""
+"""The messages and fields that every release sends and understands. Never change them."""
 
 
 @pytest.mark.parametrize("kind", FIRST, ids=lambda kind: kind.__name__)
@@ -50,12 +49,6 @@ def test_messages_grow_only_by_fields_that_an_older_package_may_leave_out(kind: 
     assert all(
         not field.required for field in msgspec.structs.fields(kind) if field.encode_name not in first
     ), "an older package leaves it out"
-
-
-def test_a_client_that_asks_for_nothing_new_gets_no_new_messages() -> None:
-    assert {kind for kind in get_args(messages.ServerMessage) if kind not in FIRST} == set(), (
-        "a client of package 0.1.0 reconnects at each message that it does not know"
-    )
 
 
 def array(*values: object) -> bytes:

@@ -69,7 +69,7 @@ def test_old_bytes_still_decode() -> None:
     with_endpoint = replace(with_leases, endpoint=b"here")
     assert messages.decode(STATE_4) == with_endpoint
     assert with_endpoint.versions == (3, 3), "an older package sends no version range"
-    with_versions = replace(with_endpoint, versions=(3, 4), package="0.2.0")
+    with_versions = replace(with_endpoint, versions=(3, 4), package="0.7.0")
     assert messages.decode(STATE_5) == with_versions
     old_ballot, ballot = bytes.fromhex("95010100c2c2"), bytes.fromhex("97010100c2c20000")
     assert messages.encode(with_versions) == with_forced_flag(STATE_5).replace(old_ballot, ballot)
@@ -110,7 +110,7 @@ STATE_3 = bytes.fromhex(
     "000304cb4000000000000000"
 )
 STATE_4 = b"\x9f" + STATE_3[1:] + b"\xc4\x04here"
-STATE_5 = b"\xdc\x00\x11" + STATE_4[1:] + b"\x92\x03\x04\xa50.2.0"
+STATE_5 = b"\xdc\x00\x11" + STATE_4[1:] + b"\x92\x03\x04\xa50.7.0"
 HOLD_1 = bytes.fromhex("970a0205a161a46e312f37cb401400000000000003")
 
 
@@ -157,7 +157,7 @@ def test_a_packed_message_that_is_damaged_or_a_bomb_is_refused(monkeypatch: pyte
 
 
 class FirstState(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """``State`` as the package 0.1.0 reads it. Never change it."""
+    """The fields with which every ``State`` begins. Never change them."""
 
     tag: object
     name: str
@@ -176,7 +176,7 @@ class FirstState(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 @pytest.mark.parametrize("version_range", [(3, 3), (3, 4), (5, 6)])
-def test_the_first_package_reads_the_state_of_every_later_one(version_range: tuple[int, int]) -> None:
+def test_the_state_begins_alike_in_every_version(version_range: tuple[int, int]) -> None:
     wire = Wire("9.0", dict.fromkeys(range(version_range[0], version_range[1] + 1), NEXT))
     (frame,) = wire.frames(replace(state(2, View(3, {2: "n2"})), endpoint=b"here"))
     assert frame[:2] == b"\x03\x03"

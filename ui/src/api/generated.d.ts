@@ -3553,7 +3553,7 @@ export interface Answers {
       "mapped-resources": Array<string>;
       "mapped-resource-info": { [key: string]: { name: string } };
       "has-dbus-vmstate": boolean;
-      warnings?: {
+      warnings: {
         [key: string]: Array<{
           code: string;
           message: string;
@@ -3562,7 +3562,7 @@ export interface Answers {
           value?: string;
         }>;
       };
-      unknown?: {
+      unknown: {
         [key: string]: Array<{
           code: string;
           message: string;
@@ -3575,7 +3575,7 @@ export interface Answers {
       not_allowed_nodes: {
         [key: string]: {
           unavailable_storages: Array<string>;
-          obstacles?: Array<{
+          obstacles: Array<{
             code: string;
             message: string;
             remedy: string;
@@ -3991,7 +3991,7 @@ export interface Answers {
       "mapped-resources": Array<string>;
       "mapped-resource-info": { [key: string]: { name: string } };
       "has-dbus-vmstate": boolean;
-      warnings?: {
+      warnings: {
         [key: string]: Array<{
           code: string;
           message: string;
@@ -4000,7 +4000,7 @@ export interface Answers {
           value?: string;
         }>;
       };
-      unknown?: {
+      unknown: {
         [key: string]: Array<{
           code: string;
           message: string;
@@ -4013,7 +4013,7 @@ export interface Answers {
       not_allowed_nodes: {
         [key: string]: {
           unavailable_storages: Array<string>;
-          obstacles?: Array<{
+          obstacles: Array<{
             code: string;
             message: string;
             remedy: string;

@@ -367,8 +367,8 @@ def changed_patience(world: World, host: Host) -> None:
         _later(world, partial(setattr, other, "wants_patience", is_patient), 0, world.rng.choice((1, 20)))
 
 
-def older_release(world: World, host: Host) -> None:
-    """The node goes back to a release without the patient timing."""
+def restart_without_patience(world: World, host: Host) -> None:
+    """The node's daemons restart, and no longer use the patient timing."""
     host.wants_patience = False
     restart_daemons(world, host)
 
@@ -412,7 +412,7 @@ SHUTDOWN_FAULTS = (*ORDERLY_ENDS, cut_off_while_others_leave) * 3
 PATIENCE_FAULTS = (
     changed_patience,
     changed_patience,
-    older_release,
+    restart_without_patience,
     switch_reboots,
     cut_off_and_forgotten,
 ) * 2

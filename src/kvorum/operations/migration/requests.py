@@ -38,10 +38,10 @@ class FindingRow(TypedDict):
 
 
 class Refusal(TypedDict):
-    """Why a VM can't migrate to a node. A node with Kvorum 0.2 gives only the storages."""
+    """Why a VM can't migrate to a node."""
 
     unavailable_storages: list[str]
-    obstacles: NotRequired[list[FindingRow]]
+    obstacles: list[FindingRow]
 
 
 class LocalDisk(TypedDict):
@@ -68,16 +68,13 @@ Preconditions = TypedDict(
         "mapped-resources": list[str],
         "mapped-resource-info": dict[str, MappedResource],
         "has-dbus-vmstate": JsonBoolean,
-        "warnings": NotRequired[dict[str, list[FindingRow]]],
-        "unknown": NotRequired[dict[str, list[FindingRow]]],
+        "warnings": dict[str, list[FindingRow]],
+        "unknown": dict[str, list[FindingRow]],
         "allowed_nodes": list[str],
         "not_allowed_nodes": dict[str, Refusal],
     },
 )
-"""The possible targets of a migration, and the obstacles.
-
-A node with Kvorum 0.2 gives neither ``warnings`` nor ``unknown``.
-"""
+"""The possible targets of a migration, and the obstacles."""
 
 
 async def preconditions(ctx: Context, config: GuestConfig) -> Preconditions:

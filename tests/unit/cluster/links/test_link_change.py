@@ -77,8 +77,8 @@ def test_a_change_is_kept_as_text() -> None:
             PendingLinkChange.read(text)
 
 
-def test_a_record_of_version_0_1_0_is_read() -> None:
-    """A node that runs Kvorum 0.1.0 may have begun a link change and then gone offline."""
+def test_a_record_without_optional_fields_is_read() -> None:
+    """Such a record may be stored, so it must stay readable."""
     text = (
         '{"node": "n1", "link": 0, "before": {"n1": "10.0.0.1", "n2": "10.0.0.2"}, '
         '"after": {"n1": "10.0.0.1", "n2": "10.0.0.22"}, "before_options": {"knet_link_priority": "1"}, '
