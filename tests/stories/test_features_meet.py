@@ -46,7 +46,7 @@ async def test_a_guest_fails_over_to_its_replica_and_the_returned_node_keeps_its
     leftovers = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
     assert [(item["kind"], item["vmid"]) for item in leftovers] == [("last-state", 100)]
     elsewhere = await three_nodes.run("POST", "/kvorum/nodes/n3/leftovers", {"last-state": 100})
-    assert "WARN: node 'n3' has no last state of VM 100" in elsewhere.log
+    assert "WARN: node 'n3' has no kept replica of VM 100" in elsewhere.log
     assert (await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})).status == "OK"
 
 

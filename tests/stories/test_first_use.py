@@ -69,7 +69,7 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
     await three_nodes.replicate(100, "n2")
     await three_nodes["n1"].kill()
     assert "VM 100 has a replica on node 'n2'" in refusal(three_nodes, "n1", "n3")
-    with pytest.raises(KvorumError, match="'newest' is not the ID of a copy; 'pvesr copies"):
+    with pytest.raises(KvorumError, match="'newest' is not the ID of a replica; 'pvesr copies"):
         await three_nodes.run("POST", "/kvorum/nodes/n2/copies/100/recover", {"copy": "newest"})
     await three_nodes.take_over("n2")
     await three_nodes["n2"].kill()

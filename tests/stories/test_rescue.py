@@ -49,7 +49,7 @@ async def test_the_last_node_starts_the_guests_that_ha_cannot(cluster: ThreeNode
     assert [guest["replica_node"] for guest in plan["guests"]] == ["n2", "n2", ""]
     assert 0 <= time.time() - plan["guests"][0]["replica_time"] < 600
     question = await cluster.call("GET", ADOPT)
-    assert "VM 100: the newest known copy" in question and "have no replica: 102" in question
+    assert "VM 100: the newest known state" in question and "have no replica: 102" in question
 
     log = (await cluster.run("POST", ADOPT, {"yes": 1, "start-guests": 1})).log
     assert cluster.runs_on(100) == "n2" and cluster.read(100) == 7

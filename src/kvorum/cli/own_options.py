@@ -48,7 +48,7 @@ _TIMELINE = {
     },
     "keep": {"type": "boolean", "description": "Keep the present state for a day. Default: if possible."},
     "source-is-off": {"type": "boolean", "description": "Confirm that the guest's lost node is off."},
-    "force": {"type": "boolean", "description": "Delete a copy even if it may be the guest's last one."},
+    "force": {"type": "boolean", "description": "Delete a replica even if it may be all that is left."},
     "yes": {"type": "boolean", "description": "Don't ask before going back or deleting."},
 }
 OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {

@@ -114,7 +114,7 @@ PROGRAMS: Mapping[str, Program] = {
     ),
     "pvesr": Program(
         "manage storage replication",
-        "Replication keeps a recent copy of a VM's local disks on another node. The id of a job is "
+        "Replication keeps a recent replica of a VM's local disks on another node. The id of a job is "
         "VMID-NUMBER, such as 100-0.",
         "replication.md",
         {"/etc/pve/replication.cfg": "the jobs"},

@@ -94,7 +94,7 @@ class ErrorCode(Enum):
     DAEMON_DOWN = ("pvedaemon does not answer on the node.",)
     PACKAGE_MISSING = "The node lacks a Debian package.", "package"
     FILE_READER_MISSING = "The node needs libguestfs to read a VM's files.", "node"
-    FILES_OPENING = ("The files of a backup, snapshot or copy are still being opened. Ask again.",)
+    FILES_OPENING = ("The files of a backup, snapshot or replica are still being opened. Ask again.",)
     TASK_INTERRUPTED = ("pvedaemon ended while the task was running.",)
 
     # Notifications
@@ -187,7 +187,7 @@ class ErrorCode(Enum):
     NOTHING_TO_REPLICATE = "The guest has no local disk that may be replicated.", "vmid"
     REPLICATION_UNSUPPORTED = "The storage has no snapshots, which replicas need.", "storage"
     GUEST_HAS_REPLICATION = "The guest can't be removed while it has a replication job.", "vmid", "job"
-    LAST_COPY = "The job's replica may be the last copy of the guest.", "vmid", "job"
+    LAST_COPY = "The job's replica may be all that is left of the guest.", "vmid", "job"
     BACKUP_FAILED = "The backup of these guests has failed. The task's log has the reasons.", "vmids"
     BACKUP_DAMAGED = ("The backup's archive is damaged.",)
 
@@ -236,7 +236,10 @@ class ErrorCode(Enum):
     CHANGE_PENDING = "Warning: a change takes effect at the guest's next start.", "keys"
     ADDRESS_UNKNOWN = "Warning: the launched VM has shown no address.", "vmid"
     DISK_NOT_BACKED_UP = "Warning: a disk is on no storage, so the backup lacks it.", "drive", "file"
-    RESTORE_POINT_REMOVED = "Warning: a migration removes a restore point inside the old disks.", "snapshot"
+    RESTORE_POINT_REMOVED = (
+        "Warning: a migration removes an earlier replica inside the old disks.",
+        "snapshot",
+    )
 
     def __init__(self, meaning: str, *value_names: str) -> None:
         self.meaning = meaning

@@ -219,7 +219,7 @@ class _Copy(_Disks):
         async with receiver.locks[self.copy.job]:  # a run that is just ending may have let the point expire
             copy = await self.ctx.service(Recoveries).find(self.config.vmid, id)
         if copy.kind == "last-state" and not self.volumes.items() <= copy.volumes.items():
-            raise KvorumError(f"the copy '{id}' has just moved to other volumes; try again")
+            raise KvorumError(f"the replica '{id}' has just moved to other volumes; try again")
         return await super().open(stack, readers, give_way)
 
 

@@ -60,6 +60,8 @@ class Code(StrEnum):
     UNUSED = "unused"
     PENDING = "pending"
     SNAPSHOT = "snapshot"
+    EARLIER_REPLICA = "earlier-replica"
+    """An earlier replica inside the guest's disks."""
     MEMORY = "saved-memory"
     CD = (
         "cd",

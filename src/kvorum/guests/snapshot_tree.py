@@ -234,9 +234,14 @@ def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
     return {each.name: each for each in found if is_restore_point(each)}
 
 
+def is_point_name(name: str) -> bool:
+    """Returns whether a snapshot's name is that of a restore point."""
+    return re.fullmatch("replica-[0-9a-f]{16}", name) is not None
+
+
 def is_restore_point(snapshot: Snapshot) -> bool:
     """Returns whether a snapshot has a restore point's name and note. With another note, it is the user's."""
-    if not re.fullmatch("replica-[0-9a-f]{16}", snapshot.name):
+    if not is_point_name(snapshot.name):
         return False
     note = snapshot.description.strip()
     job = re.search(r"(?<!\d)\d+-\d+", note)

@@ -65,7 +65,9 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
 
 def about_copies(vmid: int, type: GuestType) -> str:
     """Returns the ``Leftover.why`` of all copies of a guest. A list shows equal sentences only once."""
-    return f"this node keeps copies of {type.label(vmid)}; to use or delete them, see '{type.timeline(vmid)}'"
+    return (
+        f"this node keeps replicas of {type.label(vmid)}; to use or delete them, see '{type.timeline(vmid)}'"
+    )
 
 
 class Keeper(ABC):

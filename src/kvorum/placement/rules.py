@@ -113,9 +113,9 @@ class _Case(Findings):
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
         elif ref.snapshot and ref.snapshot in self._guest.restore_points:
             if self._storage_obstacle(self._target_storage(volume)):
-                message = f"snapshot '{ref.snapshot}' is a restore point, and stays behind"
+                message = f"the earlier replica '{ref.snapshot}' stays behind"
                 remedy = f"it is removed, because node '{self.node.name}' lacks its storage"
-                self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
+                self.lost.append(Finding(Code.EARLIER_REPLICA, message, remedy, value=ref.snapshot))
         elif not ref.snapshot and base_of(volume) is not None:
             message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"
             remedy = "it then also takes the space of its template's data"
@@ -202,8 +202,12 @@ class _Case(Findings):
                 continue
             remedy = "use a backup to go back to an earlier state"
             config = tree.deleted(config, name)
-            message = f"snapshot '{name}' is not in the replica and is removed from the configuration"
-            self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=name))
+            code, what = Code.SNAPSHOT, f"snapshot '{name}' is not in the replica"
+            if name in self._guest.restore_points:
+                code, what = Code.EARLIER_REPLICA, f"the earlier replica '{name}' is only in the old disks"
+            self.lost.append(
+                Finding(code, f"{what} and is removed from the configuration", remedy, value=name)
+            )
         return config
 
     def _has_disc(self, ref: VolumeReference) -> bool:

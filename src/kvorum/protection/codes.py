@@ -146,9 +146,9 @@ class Code(StrEnum):
         "backup-second-away",
         "backup",
         Level.NOTE,
-        "its other place[, {node},] {cause}[; the copy there is from {time}]",
-        page="its other place, {node}, {cause}[; the copy there is {age} old]|its other place, a node, "
-        "{cause}[; the copy there is {age} old]",
+        "its other place[, {node},] {cause}[; the backup there is from {time}]",
+        page="its other place, {node}, {cause}[; the backup there is {age} old]|its other place, a node, "
+        "{cause}[; the backup there is {age} old]",
         meaning="The node of the second place is rebooting, off on purpose or [asleep](../sleep.md). "
         "`time` dates its newest backup. Without one from the last eight days, it is a gap.",
     )
@@ -164,9 +164,9 @@ class Code(StrEnum):
         "backup-copy-missing",
         "backup",
         Level.GAP,
-        "no recent copy[ on {storage}][ of {node}][; the newest there is from {time}]",
-        page="no recent copy[ on {storage}][ ({node})][, last {age} ago]",
-        meaning="The second place, or the one off site, has no sound copy that is as recent as the "
+        "no recent backup[ on {storage}][ of {node}][; the newest there is from {time}]",
+        page="no recent backup[ on {storage}][ ({node})][, last {age} ago]",
+        meaning="The second place, or the one off site, has no sound backup that is as recent as the "
         "schedule asks.",
     )
     BACKUP_IN_CLUSTER = _Declared(
@@ -207,7 +207,7 @@ class Code(StrEnum):
         "backup",
         Level.BROKEN,
         "the restore test failed at {time}",
-        page="a copy was found {cause} {age} ago|restore test failed {age} ago",
+        page="a backup was found {cause} {age} ago|restore test failed {age} ago",
         of_damage="a backup proved damaged at {time}",
         meaning="That test has failed, or a backup server has found damage. It is a gap if a newer "
         "backup exists.",

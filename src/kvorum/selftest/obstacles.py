@@ -93,7 +93,7 @@ async def on_this_node(ctx: Context) -> list[str]:
         has_disks = entry.holds_disks or entry.type == "iscsi"  # below LVM, its content is "none"
         if server and has_disks and not entry.disabled and await _is_this_node(server):
             found.append(f"{node} is the server of storage '{entry.id}'. Choose another node.")
-    add(await _only_copies(ctx), f"{node} holds the only copy of {{}}. Replicate or migrate that first.")
+    add(await _only_copies(ctx), f"{node} holds the only disks of {{}}. Replicate or migrate that first.")
     running = {guest.vmid for guest in ctx.service(GuestManager).all_running()}
     add(running, f"{node} runs {{}}. Migrate or shut down its guests first.")
     managed = {vmid_of(sid) for sid, each in read_status(store).resources.items() if node in each.locations}

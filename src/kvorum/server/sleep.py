@@ -54,7 +54,7 @@ class _Features:
             from kvorum.backup.places.debts import Twins
 
             if get(Twins).owes(node):
-                return f"it lacks copies of backups from {self._store.node}"
+                return f"it lacks backups from {self._store.node}"
         return ""
 
     async def replicate(self, job: str) -> None:

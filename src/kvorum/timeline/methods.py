@@ -59,7 +59,7 @@ class GoBackParameters(PlanParameters):
     commands=tuple(Command(f"{program} timeline", "vmid", output="timeline") for program in ("qm", "pct")),
 )
 async def timeline(ctx: Context, p: TimelineParameters) -> Timeline:
-    """List a guest's snapshots, restore points, last states and backups, the newest first."""
+    """List a guest's snapshots, replicas and backups, the newest first."""
     return await reader.read(ctx, p.vmid, with_backups=p.backups)
 
 

@@ -104,8 +104,12 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 def effect(code: Code, names: Iterable[str] = ()) -> Effect:
     """Returns a plan's sentence."""
-    names = list(names)
-    return Effect(code=code, names=names, text=_SENTENCES[code].format(names=listed(names, 30)))
+    names, sentence = list(names), _SENTENCES[code]
+    if code is Code.SNAPSHOTS and any(
+        map(tree.is_point_name, names)
+    ):  # earlier replicas lie in the disks too
+        sentence = "It loses these earlier states: {names}."
+    return Effect(code=code, names=names, text=sentence.format(names=listed(names, 30)))
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):

@@ -159,14 +159,14 @@ async def test_a_damaged_original_is_not_copied_and_a_damaged_copy_is_not_green(
     with pytest.raises(TaskFailed, match="can't read piece"):
         await nodes.run("POST", "/kvorum/nodes/n1/qemu/101/restore", restore)
     await guest.until_faults("backup-test-failed")
-    assert "the second copy is missing" in await run_job(nodes)
+    assert "the second place lacks the backup" in await run_job(nodes)
     await guest.until_faults("backup-copy-missing")
 
     await nodes.call("PUT", "/cluster/backup/nightly", {"second-node": "n3"})
     await until(lambda: not nodes["n1"].service(Twins)._open)
     shutil.rmtree(repository(nodes, "n3"))
     damage_a_pack(repository(nodes, "n1"))
-    assert "no second copy" in await run_job(nodes)
+    assert "does not get the backup" in await run_job(nodes)
     await guest.until_faults("backup-failed")
     assert [place["node"] for place in (await guest.entries())[0]["places"]] == ["n1"]
 

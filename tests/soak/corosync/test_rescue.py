@@ -45,7 +45,7 @@ def rescue(pair: Cluster, new_vmid: int) -> int:
     pair.until("n2", "pvesh get /kvorum/cluster/adopt | grep -q 'settings are up to'", 90)
     assert "pvecm adopt" in pair.run("n2", "pvecm", "status").stdout
     output = pair.run_ok("n2", "pvecm", "adopt", "--yes", "--start-guests", "1")
-    assert "Never start n1 without a network" in output and "VM 100: the newest known copy" in output, output
+    assert "Never start n1 without a network" in output and "VM 100: the newest known state" in output, output
     pair.create("n2", new_vmid)
     return pair.pid("n2", 100)
 

@@ -384,7 +384,7 @@ def test_a_guest_with_local_disks_is_recovered_from_its_replica(ha: Cluster) -> 
         # The job now replicates from n2 to n3, and sends only the differences.
         ha.until("n2", f"pvesr run {job}", timeout_s=60)
         ha.until("n2", f"! grep -q failovers /etc/pve/copies/{vmid}")
-        assert f"keeps copies of VM {vmid}" in ha.run_ok("n3", "qm", "disk", "leftovers")
+        assert f"keeps replicas of VM {vmid}" in ha.run_ok("n3", "qm", "disk", "leftovers")
         assert "last-state-" in ha.run_ok("n1", "pvesr", "copies", str(vmid))
         assert "sending 0.0 of" in ha.run_ok("n2", "pvesr", "run", job)
         ha.run_ok("n3", "qm", "disk", "cleanup", "--last-state", str(vmid))

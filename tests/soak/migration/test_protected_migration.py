@@ -460,7 +460,7 @@ async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_
     await three_nodes.replicate(100, "n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     three_nodes.patch.setattr(Preparation, "_clear", AsyncMock(side_effect=KvorumError("no space")))
-    assert "WARN: the restore points of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
+    assert "WARN: the earlier replicas of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
     assert await content(three_nodes, "n2", three_nodes.config(100).disks["efidisk0"].file) == efi
     assert not tree.snapshots(three_nodes.config(100))
 
@@ -568,7 +568,7 @@ async def test_a_migration_fails_if_it_can_not_read_the_restore_points(three_nod
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     states = [await new_point(guest, byte) for byte in (1, 2)]
     three_nodes.patch.setattr(ReplicaCopies, "protection", unanswered)
-    with pytest.raises(TaskFailed, match="can't read the restore points of job 100-0"):
+    with pytest.raises(TaskFailed, match="can't read the earlier replicas of job 100-0"):
         await guest.migrate()
     assert three_nodes.runs_on(100) == "n1" and await history(three_nodes) == states
 

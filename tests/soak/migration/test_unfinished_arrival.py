@@ -136,7 +136,7 @@ async def test_a_returned_node_does_not_roll_back_the_disks_that_it_still_lists_
     await three_nodes["n1"].kill()
     with pytest.raises(KvorumError, match="Node 'n2' has the VM's disks, and so its newest data"):
         await power(three_nodes, "start")
-    with pytest.raises(KvorumError, match="node 'n2' has no restore point"):
+    with pytest.raises(KvorumError, match="node 'n2' has no replica of replication job"):
         await three_nodes.take_over("n2")
     await recover(three_nodes, {"node": "n2", "copy": "disks"}, **OFF)
     assert three_nodes.read(100) == 9
@@ -327,7 +327,7 @@ async def test_a_guest_does_not_switch_to_a_restore_point_inside_its_own_disks(
     keep_stale_records(three_nodes)
     await three_nodes["n2"].boot()
     (replica,) = three_nodes["n2"].service(Receiver).replicas.all()
-    with pytest.raises(KvorumError, match="has no copy"):
+    with pytest.raises(KvorumError, match="has no replica '"):
         await recover(three_nodes, {"node": "n2", "copy": replica.newest.id})
     assert three_nodes.read(100) == 9
 

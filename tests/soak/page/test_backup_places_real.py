@@ -101,7 +101,7 @@ def test_a_job_gets_two_more_places_and_a_backup_by_hand_reaches_them(
     for key, value in {**s3.settings, "again": PASSWORD}.items():
         dialog.locator(f"#{key}").fill(value.removeprefix("s3:"))
     submit(root, "Add")
-    expect(job_row(root, STORAGE)).to_contain_text("no recent copy on offsite: 100", timeout=LONG_MS)
+    expect(job_row(root, STORAGE)).to_contain_text("no recent backup on offsite: 100", timeout=LONG_MS)
     job = cluster.run(cluster.nodes.call("GET", "/cluster/backup/nightly"))
     assert (job["second-node"], job["offsite-storage"], job["restore-test-days"]) == ("n2", "offsite", 30)
 

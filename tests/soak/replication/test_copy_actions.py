@@ -45,7 +45,7 @@ async def test_a_job_goes_on_after_an_earlier_point_is_deleted_and_keeps_its_new
     for row in (newest, {"copy": "100-0"}):
         with pytest.raises(KvorumError, match="pvesr delete 100-0 --keep 1"):
             await delete(three_nodes, row, force=1)
-    with pytest.raises(KvorumError, match="are the primary of VM 100"):
+    with pytest.raises(KvorumError, match="are the present disks of VM 100"):
         await delete(three_nodes, {"copy": "disks"}, force=1)
     await delete(three_nodes, middle)
     with pytest.raises(KvorumError, match="does not exist on any node; 'qm timeline 100'"):
@@ -93,7 +93,7 @@ async def test_a_vm_starts_from_the_point_before_a_deleted_newest_one(three_node
     newest, middle, _ = await three_points(three_nodes)
     await three_nodes.call("DELETE", JOB, {"keep": 1})
     await three_nodes["n1"].kill()
-    with pytest.raises(KvorumError, match=r"may be the last copy of VM 100.*--force 1"):
+    with pytest.raises(KvorumError, match=r"may be all that is left of VM 100.*--force 1"):
         await delete(three_nodes, newest)
     await delete(three_nodes, newest, force=1)
     await three_nodes.run("POST", f"{COPIES}/recover", {"copy": middle["copy"], **OFF}, on="n3")
@@ -235,7 +235,7 @@ async def test_disks_on_several_nodes_need_the_node_and_the_right_to_destroy(thr
         shutil.copytree(*(three_nodes[each].paths.state / "vz/images/100" for each in ("n1", node)))
     row, _ = await copies(three_nodes, ("disks", "n2"), ("disks", "n3"))
     assert row["origin"] == "left" and "qm timeline 100" in await advice(three_nodes, "n2")
-    with pytest.raises(ParameterError, match="n2 and n3 have a copy 'disks'; choose one with --node"):
+    with pytest.raises(ParameterError, match="n2 and n3 have a replica 'disks'; choose one with --node"):
         await delete(three_nodes, row)
     with pytest.raises(ParameterError, match="no node 'n4'"):
         await delete(three_nodes, row, node="n4")

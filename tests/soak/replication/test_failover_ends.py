@@ -140,7 +140,7 @@ async def test_a_pending_failover_survives_a_restart_and_ends_with_its_guest(
     await until(lambda: not any(failover.read(store, vmid) for vmid in (100, 101, 103)))
     assert not cluster.config(100).lock
     await cluster.run_replication(100)
-    with pytest.raises(KvorumError, match="last state of scsi0 of VM 103"):
+    with pytest.raises(KvorumError, match="kept replica of scsi0 of VM 103"):
         await cluster.run("DELETE", f"/nodes/n1/storage/local/content/local:103/{old_disk.name}")
     await cluster.run_replication(102)
     await until(lambda: not failover.read_all(store))
@@ -246,7 +246,7 @@ async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_
     await until(lambda: not cluster["n1"].service(GuestManager).gate.busy(100))
 
     for _ in range(2):  # the first refusal must not delete the old snapshot
-        with pytest.raises(KvorumError, match="'qm timeline 100' lists its last state"):
+        with pytest.raises(KvorumError, match="'qm timeline 100' lists it as a kept replica"):
             await cluster.run(*snapshot)
     await cluster["n1"].service(LastStates).remove(100, DaemonLog())
     await cluster.run(*snapshot)

@@ -79,7 +79,7 @@ async def test_a_target_that_returns_with_another_file_is_mended(
 
     log = (await cluster.run_replication(100)).log
     assert await content(cluster) == pattern(1, 2, 3)
-    assert "lost 1 of its restore points" in log and state(cluster).usable
+    assert "lost 1 of its replicas" in log and state(cluster).usable
     assert ("sending 2.0 of 8.0 MiB (differences)" if is_image else "(whole)") in log
     assert len(cluster["n2"].images()) == 1
 

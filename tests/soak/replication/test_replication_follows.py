@@ -164,7 +164,7 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
 
     await cluster["n1"].kill()
     with pytest.raises(
-        KvorumError, match=r"may be the last copy of VM 100, because .* 'n1', which is offline"
+        KvorumError, match=r"may be all that is left of VM 100, because .* 'n1', which is offline"
     ):
         await cluster.run("DELETE", "/kvorum/copies/100", replica)
     (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")

@@ -273,7 +273,7 @@ async def test_a_running_guest_uses_the_replica_of_one_disk_while_the_snapshots_
     await cluster.replicate(100, "n2")
     cluster.patch.setattr(ReplicaCopies, "with_snapshots", AsyncMock(return_value={}))
     await cluster.write(100, 7, "scsi1")
-    assert "already has a copy of scsi1; only changes are sent" in (await guest.migrate()).log
+    assert "already has a replica of scsi1; only changes are sent" in (await guest.migrate()).log
     assert cluster.read(100, "scsi1") == 7
     await guest.check()
 

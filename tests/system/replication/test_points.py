@@ -73,7 +73,7 @@ def test_a_clone_reaches_nothing_outside() -> None:
         "name": "Test-of-web",
         "serial1": "socket",
     }
-    assert lines == ["scsi1: 'nfs:100/vm-100-disk-0.raw' is not in the restore point and is omitted"]
+    assert lines == ["scsi1: 'nfs:100/vm-100-disk-0.raw' is not in the replica and is omitted"]
 
 
 @pytest.fixture

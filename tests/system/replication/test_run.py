@@ -234,9 +234,9 @@ async def test_a_guest_restarts_from_its_newest_restore_point_when_its_node_is_l
         read = subprocess.run(command, check=True, capture_output=True, text=True)
         assert "verification failed" not in read.stdout
     request = Request(job="100-0", vmid=100, guest="", source="n1", disks=())
-    with pytest.raises(KvorumError, match="has its primary disks on node 'n2'"):
+    with pytest.raises(KvorumError, match="has its present disks on node 'n2'"):
         await replication.receiver.begin(request)  # a run of the old node, which is back
-    with pytest.raises(KvorumError, match="has its primary disks on node 'n2'"):
+    with pytest.raises(KvorumError, match="has its present disks on node 'n2'"):
         await replication.receiver.open("100-0")
     await target.manager.start(100)
     await replication.receiver.remove("100-0")

@@ -474,7 +474,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     },
     "replica": {"it is a replica of VM 900": recorded(lambda case: _replica(case, OTHER))},
     "last-state": {
-        "the last state of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
+        "the kept replica of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
         "the damaged record": recorded(_damaged),
     },
     "primary": {"it has the newest data of VM 903": left_by_its_configuration},

@@ -36,7 +36,7 @@ async def test_a_moved_configuration_keeps_every_copy_and_starts_once_its_old_no
             KvorumError, match=r"(?s)running on node 'n1'.*replica on node 'n2', which is \d+"
         ):
             await power(three_nodes, "start")
-        with pytest.raises(KvorumError, match="may be its last copy"):
+        with pytest.raises(KvorumError, match="may be all that is left of it"):
             await three_nodes.call("DELETE", "/cluster/replication/100-0")
         assert len(three_nodes["n2"].images()) == 1 and jobs(three_nodes.store)["100-0"].source == "n1"
     (row,) = await copies(three_nodes, ("replica", "n2"))
@@ -93,7 +93,7 @@ async def test_a_guest_starts_from_the_last_state_of_its_returned_node_when_its_
         await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
     why = await advice(three_nodes, "n1")
     assert "qm timeline 100" in why and "cleanup" not in why and state["last"]
-    with pytest.raises(KvorumError, match="may be its last copy"):
+    with pytest.raises(KvorumError, match="may be all that is left of it"):
         await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})
     await three_nodes.clone_copy(state)
     assert three_nodes.read(900) == 8
@@ -202,7 +202,7 @@ async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_s
     with pytest.raises(KvorumError, match=r"without its present disks \(virtio0\)"):
         await power(three_nodes, "start")
     await three_nodes.store.write(path, text)
-    with pytest.raises(KvorumError, match=r"(?s)Node 'n2' has the VM's disks.*the last state on node 'n1'"):
+    with pytest.raises(KvorumError, match=r"(?s)Node 'n2' has the VM's disks.*the kept replica on node 'n1'"):
         await power(three_nodes, "start")
     _, state = await copies(three_nodes, ("disks", "n2"), ("last-state", "n1"))
     assert "timeline: the set of disks on node 'n2'" in (await recover(three_nodes, state)).log

@@ -100,7 +100,7 @@ async def test_a_stale_node_says_what_is_unknown_and_its_ids_outlast_the_seal(wo
     newest, *_, lost = await cluster.call("GET", "/kvorum/copies/100")
     assert newest["newest"] and newest["remark"] == "ahead" and "may have newer data" in lost["note"]
     question = await cluster.call("GET", "/kvorum/cluster/adopt")
-    assert f"VM 100: the newest known copy is {newest['copy']}" in question and "'n1' is unknown" in question
+    assert f"VM 100: the newest known state is {newest['copy']}" in question and "'n1' is unknown" in question
     store.set_membership(membership)
     await doubts.forget(store, ["n1"], "root@pam")
     assert await cloned(cluster, newest, 101) == 8

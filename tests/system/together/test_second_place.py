@@ -75,7 +75,7 @@ async def test_a_node_that_was_off_catches_up_but_takes_no_damaged_backup(three_
     await nodes["n2"].kill()
     for _ in range(2):
         task = await back_up(nodes)
-    assert task.status == "OK" and task.log.count("the second copy follows when n2 is back") == 1, task.log
+    assert task.status == "OK" and task.log.count("gets the backup when n2 is back") == 1, task.log
     good, damaged = files(nodes, "n1")
     os.truncate(folder(nodes, "n1") / damaged, 500_000)
     await nodes["n1"].restart_daemon()

@@ -116,9 +116,9 @@ async def test_a_drill_is_refused_while_it_would_harm(nodes: ThreeNodes) -> None
     assert "on another node" in await refusal(drill="n1")
     assert "--confirm n2" in await refusal(drill="n2", confirm="n3")
     await nodes.create(100, "n2", scsi0="local:0.01,format=qcow2")
-    assert "only copy of VM 100" in await refusal(drill="n2")
+    assert "only disks of VM 100" in await refusal(drill="n2")
     await nodes.replicate(100, "n3")
-    assert "only copy" not in await refusal(drill="n2")
+    assert "only disks" not in await refusal(drill="n2")
     await nodes.run("POST", f"{nodes.vm(100)}/status/start")
     assert "n2 runs VM 100" in await refusal(drill="n2")
     store = nodes["n1"].store

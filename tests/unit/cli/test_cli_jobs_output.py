@@ -55,9 +55,9 @@ def test_pvesr_copies_names_each_origin_and_the_primary() -> None:
         {"kind": "unknown", "node": "n1", "note": "offline", "recorded": "100-1"},
     ]
     assert [" ".join(line.split()) for line in jobs.copies(rows, PRESENTATION).splitlines()] == [
-        "Copy Kind Node Age Origin Remarks",
-        "disks disks n2 - left on the node lacks scsi1; may be the last copy",
-        "- primary n1 - the guest's disks",
+        "ID Kind Node Age Origin Remarks",
+        "disks kept replica n2 - left on the node lacks scsi1; may be all that is left",
+        "- present disks n1 - the guest's disks",
         "- unknown n1 - - offline; has 100-1",
     ]
 
@@ -69,4 +69,4 @@ def test_leftovers_have_one_line_for_all_copies_of_a_vm() -> None:
 
 def test_a_short_form_of_a_command_survives_a_longer_command() -> None:
     names = [Table.load().find("pvesr", [word])[0].name for word in ("del", "clo", "delete-")]
-    assert names == ["delete", "clone", "delete-copy"]
+    assert names == ["delete", "clone-copy", "delete-copy"]

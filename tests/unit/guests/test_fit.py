@@ -9,6 +9,7 @@ import pytest
 from kvorum.core.findings import Finding
 from kvorum.guests.fit import Node, Offer, ReplicaDisk, Run, Verdict, Way
 from kvorum.guests.processor import Processor
+from kvorum.guests.snapshot_tree import point_note
 from kvorum.guests.vm_config import VmConfig
 from kvorum.placement import offers
 from kvorum.placement.guest import Guest
@@ -103,6 +104,14 @@ def test_a_failover_keeps_pending_options_and_drops_pending_disks() -> None:
     booted = verdict(text, Way.FAILOVER).config.applied()
     assert {key: str(disk) for key, disk in booted.disks.items()} == {"scsi0": f"{COPY},cache=none,size=1G"}
     assert booted.memory_mib == 64 and not booted.unused
+
+
+def test_a_failover_tells_a_lost_earlier_replica_from_a_lost_snapshot() -> None:
+    name = f"replica-{'a' * 16}"
+    text = f"{LOCAL}[mine]\n{LOCAL}[{name}]\n#{point_note('100-0', expires=True)}\n{LOCAL}"
+    lost = {found.value: found for found in verdict(text, Way.FAILOVER).lost}
+    assert (lost["mine"].code, lost[name].code) == ("snapshot", "earlier-replica")
+    assert lost[name].message.startswith(f"the earlier replica '{name}'")
 
 
 def test_a_replica_volume_may_have_the_name_of_another_disk() -> None:

@@ -15,7 +15,7 @@ from kvorum.core.errors import Conflict
 from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.fit import FitFacts
-from kvorum.ha.daemons.replicas import ReplicaFacts, replica_used
+from kvorum.ha.daemons.replicas import ReplicaFacts, lost_snapshots, replica_used
 from kvorum.ha.daemons.takeover import operations
 from kvorum.ha.manager.crm import Transaction
 from kvorum.ha.manager.decisions import decide
@@ -182,3 +182,20 @@ async def test_a_restore_point_from_after_the_last_heartbeat_is_not_called_compl
     _, record = ReplicaFacts(store).takeover(file, decision, last_heartbeat)
     assert record is not None
     assert "the last 1 s before node n1 failed are lost" in sentence(replica_used("vm:100", record))
+
+
+def test_the_log_tells_a_lost_earlier_replica_from_a_lost_snapshot() -> None:
+    name = f"replica-{'a' * 16}"
+    record = Failover(
+        vmid=100,
+        job="100-0",
+        source="n1",
+        target="n2",
+        at=1.0,
+        lost_s=0,
+        volumes={},
+        stale_snapshots=(name, "mine"),
+    )
+    snapshot, replica = map(sentence, lost_snapshots("vm:100", record))
+    assert "it has lost the snapshot 'mine', which" in snapshot
+    assert f"it has lost the earlier replica '{name}', which" in replica

@@ -403,7 +403,7 @@ def test_a_copy_that_cannot_be_opened_is_no_second_place() -> None:
         ({"second_node": "auto"}, "n1", {"offline": "n2"}, "its other place is offline: local on n2"),
         ({"second_node": "n1"}, "n3", {"offline": "n3"}, "its other place is offline: local on n3"),
         ({"second_storage": "nas"}, "n1", {"dead": "nas"}, "its other place is offline: nas"),
-        ({"second_node": "n2"}, "n1", {"offline": "n3"}, "no recent copy on local of n2"),
+        ({"second_node": "n2"}, "n1", {"offline": "n3"}, "no recent backup on local of n2"),
         ({"offsite_storage": "gone"}, "n1", {}, "its other place is offline: gone on n1"),
         ({}, "n1", {"offline": "n2"}, "on the same storage as the disks"),
     ],

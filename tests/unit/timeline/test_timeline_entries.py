@@ -76,6 +76,13 @@ def test_a_switch_to_disks_without_the_snapshots_names_them(kind: str, origin: s
     assert ("It loses these snapshots: disks." in way_back(timeline([copy]), Wishes("other"))) is loses
 
 
+def test_a_plan_does_not_call_an_earlier_replica_a_snapshot() -> None:
+    name = f"replica-{'a' * 16}"
+    config = parse_config(100, f"{DISK}\n[{name}]\n{DISK}snaptime: 20\n")
+    copy = {"copy": "other", "kind": "last-state", "node": "n3", "origin": "failover"}
+    assert f"It loses these earlier states: {name}." in way_back(timeline([copy]), Wishes("other"), config)
+
+
 def test_a_twin_that_has_failed_its_test_is_named_and_not_restored() -> None:
     failed = Verification(state="failed", time=1, text="truncated")
     listed = timeline(backups=[backup("n1", verification=failed, notes="a\n\x1bb"), backup("n2")])

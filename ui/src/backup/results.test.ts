@@ -25,7 +25,7 @@ it("names each fault once with its guests, the broken ones first", () => {
   expect(faultsOf({ id: "a", last: 1, faults }, en).map(({ text, vmids }) => [text, ...vmids])).toEqual([
     ["failed", 101, 102],
     ["damaged", 103],
-    ["no recent copy on local (n2)", 100],
+    ["no recent backup on local (n2)", 100],
     ["s3 is offline", 100],
   ]);
 });

@@ -18,7 +18,7 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
       damaged: "beschädigt",
       testFailed: "Restore-Test fehlgeschlagen",
       noRun: "kein weiterer Lauf",
-      copyMissing: (place) => `keine aktuelle Kopie${place && ` auf ${place}`}`,
+      copyMissing: (place) => `keine aktuelle Sicherung${place && ` auf ${place}`}`,
       offline: (place) => `${place || "ein Ort"} ist offline`,
       unknown: (place) => `unbekannt${place && ` auf ${place}`}`,
     },
@@ -80,7 +80,7 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     offsite: {
       label: "Externer Ort",
       none: "keiner",
-      hint: "Er erhält ebenfalls eine Kopie. Dort gilt die Aufbewahrung dieses Storage.",
+      hint: "Er erhält ebenfalls jede Sicherung. Dort gilt die Aufbewahrung dieses Storage.",
       place: (storage) => `extern: ${storage}`,
       add: "Externen Ort hinzufügen",
       text: (jobs, count) =>

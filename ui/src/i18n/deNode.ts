@@ -58,7 +58,7 @@ export const deNode: Shape<typeof enNode> = {
     noRoom: "Kein anderer Knoten hat genug freien Arbeitsspeicher.",
   },
   sleep: {
-    wakes: "Nach Zeitplan aufwachen, um Replikate und Sicherungskopien nachzuholen",
+    wakes: "Nach Zeitplan aufwachen, um Replikate und Sicherungen nachzuholen",
     timesHint: "Zum Beispiel 03:00 oder sun 03:00. Wählen Sie eine Zeit nach dem Beginn Ihrer Sicherungen.",
     test: "Zuerst das Aufwachen testen",
     testHint: "Der Knoten schläft zwei Minuten. Wacht er nicht auf, müssen Sie ihn von Hand einschalten.",

@@ -30,9 +30,9 @@ export const deVerdict: VerdictText = {
     "backup-second-offline": ({ storage, node }) =>
       `einer ihrer Orte ist offline${storage && `: ${storage}`}${node && ` auf ${node}`}`,
     "backup-second-away": ({ node, cause, age }) =>
-      `ihr anderer Ort, ${node || "ein Knoten"}, ${cause}${age && `; die Kopie dort ist ${age} alt`}`,
+      `ihr anderer Ort, ${node || "ein Knoten"}, ${cause}${age && `; die Sicherung dort ist ${age} alt`}`,
     "backup-copy-missing": ({ storage, node, age }) =>
-      `keine aktuelle Kopie${storage && ` auf ${storage}`}${node && ` (${node})`}${age && `, zuletzt vor ${age}`}`,
+      `keine aktuelle Sicherung${storage && ` auf ${storage}`}${node && ` (${node})`}${age && `, zuletzt vor ${age}`}`,
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,
@@ -43,7 +43,7 @@ export const deVerdict: VerdictText = {
     "test-passed": ({ age, cause }) =>
       `Restore-Test${cause && " einer älteren Sicherung"} vor ${age} bestanden`,
     "test-failed": ({ age, cause }) =>
-      cause ? `eine Kopie ist ${cause}, erkannt vor ${age}` : `Restore-Test vor ${age} fehlgeschlagen`,
+      cause ? `eine Sicherung ist ${cause}, erkannt vor ${age}` : `Restore-Test vor ${age} fehlgeschlagen`,
     "test-none": () => "noch kein Restore-Test",
     "replica-ok": ({ node, age }) => `auf ${node}, ${age} alt`,
     "replica-complete": ({ node }) => `auf ${node}, vollständig`,

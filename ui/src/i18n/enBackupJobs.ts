@@ -15,7 +15,7 @@ export const enBackupJobs = {
       damaged: "damaged",
       testFailed: "restore test failed",
       noRun: "no further run",
-      copyMissing: (place: string) => `no recent copy${place && ` on ${place}`}`,
+      copyMissing: (place: string) => `no recent backup${place && ` on ${place}`}`,
       offline: (place: string) => `${place || "a place"} is offline`,
       unknown: (place: string) => `unknown${place && ` on ${place}`}`,
     },
@@ -77,7 +77,7 @@ export const enBackupJobs = {
     offsite: {
       label: "Place off site",
       none: "none",
-      hint: "It gets a copy too, and keeps what is set for that storage.",
+      hint: "It gets each backup too, and keeps what is set for that storage.",
       place: (storage: string) => `off site: ${storage}`,
       add: "Add a place off site",
       text: (jobs: string, count: number) =>

@@ -55,7 +55,7 @@ export const enNode = {
     noRoom: "No other node has enough free memory.",
   },
   sleep: {
-    wakes: "Wake on a schedule, to take the replicas' changes and the backups' copies",
+    wakes: "Wake on a schedule, to take the replicas' changes and the new backups",
     timesHint: "Such as 03:00 or sun 03:00. Choose a time after your backups have begun.",
     test: "Test the waking first",
     testHint: "The node sleeps for two minutes. If it does not wake, you have to switch it on by hand.",

@@ -6,6 +6,9 @@ import { useLanguage } from "./text";
 /** The sentences of the server's plan, by their codes. Each gets the names that it is about. */
 type Sentences = Record<Effect["code"], (names: string) => string>;
 
+/** Earlier replicas lie inside the disks too, so a list of lost snapshots may name some. */
+const hasReplica = (names: string) => /\breplica-[0-9a-f]{16}\b/.test(names);
+
 const lost = "All later changes are lost";
 const enSentences: Sentences = {
   "kept-as-snapshot": () => "Its present state is kept for a day as a snapshot, so you can undo this.",
@@ -32,7 +35,7 @@ const enSentences: Sentences = {
   "only-newest": (storage) => `${lost}, because storage ${storage} can only go back to its newest snapshot.`,
   "too-many": () => `${lost}, because the guest has too many snapshots for one more.`,
   damaged: () => `${lost}, because a disk is damaged or missing.`,
-  snapshots: (names) => `It loses these snapshots: ${names}.`,
+  snapshots: (names) => `It loses these ${hasReplica(names) ? "earlier states" : "snapshots"}: ${names}.`,
   "some-snapshots": () => "It loses the snapshots that the replica lacks.",
   overwritten: (keys) => `The detached disk ${keys} goes back too, and its later changes are lost.`,
   lacks: (keys) => `It goes on without ${keys}, which the replica lacks.`,
@@ -97,7 +100,8 @@ const de: typeof en = {
     "only-newest": (storage) => `${verloren}, weil Storage ${storage} nur zum neuesten Snapshot zurückkann.`,
     "too-many": () => `${verloren}, weil der Gast schon zu viele Snapshots hat.`,
     damaged: () => `${verloren}, weil eine Disk beschädigt ist oder fehlt.`,
-    snapshots: (names) => `Diese Snapshots gehen verloren: ${names}.`,
+    snapshots: (names) =>
+      `Diese ${hasReplica(names) ? "früheren Stände" : "Snapshots"} gehen verloren: ${names}.`,
     "some-snapshots": () => "Die Snapshots, die dem Replikat fehlen, gehen verloren.",
     overwritten: (keys) =>
       `Auch die abgehängte Disk ${keys} wird zurückgesetzt. Ihre späteren Änderungen gehen verloren.`,

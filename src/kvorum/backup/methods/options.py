@@ -87,24 +87,24 @@ class BackupParameters(Parameters):
         None,
         alias="second-node",
         description=(
-            "Another node that keeps a checked copy of each new backup. 'auto' chooses one that is online, "
+            "Another node that also keeps each new backup, and checks it. 'auto' chooses one that is online, "
             "and also applies while the guest is on the named node."
         ),
     )
     second_storage: StorageName | None = Field(
         None,
         alias="second-storage",
-        description="Another storage that keeps a checked copy of each new backup; on 'second-node', if set.",
+        description="Another storage that also keeps each new backup; on 'second-node', if set.",
     )
     second_prune_backups: Rules | None = Field(
         None,
         alias="second-prune-backups",
-        description="The rules for which copies to keep on 'second-storage'. Default: the job's rules.",
+        description="The rules for which backups to keep on 'second-storage'. Default: the job's rules.",
     )
     offsite_storage: StorageName | None = Field(
         None,
         alias="offsite-storage",
-        description="A third place for a checked copy of each new backup. It keeps what its own rules keep.",
+        description="A third place for each new backup. It keeps what its own rules keep.",
     )
     dumpdir: str | None = Field(
         None,

@@ -46,7 +46,7 @@ class PrunedStorage(Parameters):
 
 class CopyTask(Parameters):
     node: NodeName
-    upid: str = Field(description="The id of the task that writes a copy.")
+    upid: str = Field(description="The id of the task that writes the backup.")
 
 
 @method("POST", PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -58,7 +58,7 @@ async def take_copy(ctx: Context, p: CopyOrder) -> str:
         raise ParameterError({"order": f"node '{p.node}' can't read it: {error}"}) from None
 
     async def run(log: TaskLog) -> None:
-        log.line(f"receiving a copy of '{order.original.volid}'")
+        log.line(f"receiving the backup '{order.original.volid}'")
         try:
             packed = await ctx.service(Writer).write(order, log)
         except DamagedSource as error:

@@ -65,7 +65,7 @@ def _against(
     elif target.id == source.id:
         reason = f"'{target.id}' is the first place already; choose another storage, or a second node"
     elif has_files(source) and not has_files(target) and compress in ("gzip", "lzo"):
-        reason = f"storage '{target.id}' can't take a copy of a {compress} file; compress with zstd"
+        reason = f"storage '{target.id}' can't take a {compress} file; compress with zstd"
     else:
         reason = ""
     return reason
@@ -91,6 +91,6 @@ def against_containers(source: StorageEntry, target: StorageEntry) -> str:
     if not has_files(source) or has_files(target):
         return ""
     return (
-        f"storage '{target.id}' can't take a copy of a container's tar archive; make it the job's storage, "
+        f"storage '{target.id}' can't take a container's tar archive; make it the job's storage, "
         f"and '{source.id}' the second place"
     )

@@ -147,14 +147,14 @@ class _Watched:
         self.log.progress(fraction, text)
 
 
+def _place_of(debt: Debt) -> str:
+    return "the place off site" if debt.is_offsite else "the second place"
+
+
 def age_order(volume: str) -> tuple[float, str]:
     """Returns the key that sorts the backups of all guests from old to new, and then the settings."""
     parsed = prune.parse_backup_name(volume)
     return parsed[2].timestamp() if parsed else math.inf, volume
-
-
-def _copy_of(debt: Debt) -> str:
-    return "the copy off site" if debt.is_offsite else "the second copy"
 
 
 class Twins:
@@ -185,7 +185,7 @@ class Twins:
             store.on_files(scheduler.FILE, "storage.cfg"),
             store.on_published(statistics.KEY),
         ]  # fmt: skip
-        async with running(Reconciler("second copies", self._catch_up, on=events, pause_s=0.5)):
+        async with running(Reconciler("places of backups", self._catch_up, on=events, pause_s=0.5)):
             yield
 
     # During a job
@@ -215,7 +215,8 @@ class Twins:
                 await durable.in_thread(owed.intent.write, debt)
             except OSError as error:
                 log.warn(
-                    f"can't write '{path}', so a restart would cancel {_copy_of(debt)}: {error.strerror}"
+                    f"can't write '{path}', so after a restart, {_place_of(debt)} would not get the backup: "
+                    f"{error.strerror}"
                 )
 
     async def copy_now(self, volumes: Collection[str], log: TaskLog) -> dict[int, str]:
@@ -334,7 +335,7 @@ class Twins:
                 await self._pay_to(second_place(self._store, self._storages, second), group, log)
             except KvorumError as error:
                 self._fail([each for each in group if not each.error], error)
-                text = f"{_copy_of(group[0].debt)} is missing, and will be tried again: {error}"
+                text = f"{_place_of(group[0].debt)} lacks the backup, and will be tried again: {error}"
                 log.warn(CodedWarning(text, error.cause) if error.cause else text)
             except asyncio.CancelledError:
                 for each in group:
@@ -365,7 +366,7 @@ class Twins:
             if each.debt.vmid in errors:
                 self._fail([each], errors[each.debt.vmid])
         if place.node not in ready_nodes(self._store):
-            log.line(f"the second copy follows when {place.node} is back")
+            log.line(f"{place} gets the backup when {place.node} is back")
             for each in debts:
                 each.due, each.error = 0.0, ""
             return
@@ -391,17 +392,17 @@ class Twins:
                 with self._storages.volumes.backup_readers.reading(debt.volume, is_busy=False):
                     original = await self._storages.of(volume).details(listed)
                     await self._reach.copier.copy(original, debt.options, place, log)
-                log.line(task_lines.result(f"{_copy_of(debt)} is on {place}, and has been checked"))
+                log.line(task_lines.result(f"the backup is also on {place}, and has been checked"))
         except DamagedSource as error:
             owed.damage = str(error)
-            log.warn(f"no second copy: {error}; back the guest up again")
+            log.warn(f"{place} does not get the backup: {error}; back the guest up again")
             if not (is_known or self._storages.volumes.frozen(volume)):
                 await self._storages.volumes.save_verification(
                     volume, str(error), failed=True, damaged=error.piece
                 )
             listed = None
         except Impossible as error:
-            log.warn(f"'{volume}' gets no second copy: {error}")
+            log.warn(f"{place} does not get '{volume}': {error}")
             listed = None
         finally:
             owed.is_busy = False

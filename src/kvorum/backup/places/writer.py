@@ -130,7 +130,7 @@ class Writer:
         self._locks = KeyedLocks[int]()
         self._intents = IntentLog(records, Partial)
         self.finisher = self._intents.finisher(
-            "copies of backups", self._remove, lambda each: Pending(f"'{each.file}' is an incomplete copy")
+            "arriving backups", self._remove, lambda each: Pending(f"'{each.file}' is an incomplete backup")
         )
 
     async def write(self, order: Order, log: TaskLog) -> Packed | None:

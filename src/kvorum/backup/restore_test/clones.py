@@ -24,7 +24,7 @@ def cloned(
     the disks that the restore point contains, such as ``scsi0``. Each other disk of the original guest gets a
     warning.
     """
-    assert isinstance(config, VmConfig), "only VMs have copies"
+    assert isinstance(config, VmConfig), "only VMs are cloned for tests"
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
     new, warnings = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []
     omitted = {
@@ -34,7 +34,7 @@ def cloned(
     }
     for key, disk in config.disks.items():
         if key not in disks and not disk.is_cdrom:
-            warnings.append(f"{key}: '{disk.file}' is not in the restore point and is omitted")
+            warnings.append(f"{key}: '{disk.file}' is not in the replica and is omitted")
     boot = {}
     if "boot" in new.settings:
         order = [key for key in boot_order(new.settings["boot"]) if key in disks or len(key) == 1]

@@ -82,7 +82,7 @@ class _Summing(io.RawIOBase):
 
 def _read_back(job: CopyFile, checksum: int, report: SendReport) -> None:
     """One pass compares the checksums and unpacks the archive. Damage in a true copy is the original's."""
-    step, damage = Step("reading the copy back to check it", job.size_bytes, report), None
+    step, damage = Step("reading the backup back to check it", job.size_bytes, report), None
     with named_errors(job.unfinished), Path(job.unfinished).open("rb") as file:
         buffered: io.BufferedReader = io.BufferedReader(summing := _Summing(file, step), _PART_BYTES)
         try:

@@ -10,6 +10,7 @@ from typing import Any
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.formats import encode
 from kvorum.cli.output.links import columns
+from kvorum.cli.output.timeline import replica_word
 
 _LIST = "%-20s %-20s %10s %5s %8s\n"
 _COPY = "%-26s %-13s %-10s %18s  %-17s  %s\n"
@@ -86,21 +87,26 @@ def replication_status(value: object, presentation: Presentation) -> str:
 
 def copies(value: object, presentation: Presentation) -> str:
     """``pvesr copies``: one line per copy of a VM, the newest first. The lines without an id come last."""
-    text = _COPY % ("Copy", "Kind", "Node", "Age", "Origin", "Remarks") if presentation.header else ""
+    text = _COPY % ("ID", "Kind", "Node", "Age", "Origin", "Remarks") if presentation.header else ""
     for row in value if isinstance(value, list) else []:
         at = row.get("time")
         age = datetime.timedelta(seconds=max(0, int(time.time()) - int(at))) if at else "-"
         remarks = [f"{key} {row[key]}" for key in ("job", "lacks") if row.get(key)] + [row.get("note")]
         remarks += [f"has {', '.join(row['recorded'].split())}"] if row.get("recorded") else []
-        remarks += ["the primary" * bool(row.get("primary") and row["kind"] != "primary")]
-        remarks += ["the newest known copy" * bool(row.get("newest"))]
+        remarks += ["the newest known state" * bool(row.get("newest"))]
         if row["kind"] == "last-state" and row.get("size"):
             remarks.append(f"takes up to {row['size'] / (1 << 20):.1f} MiB")
-        remarks += ["may be the last copy" * bool(row.get("last"))]
+        remarks += ["may be all that is left" * bool(row.get("last"))]
         origin, said = _ORIGINS.get(row.get("origin"), "-"), "; ".join(filter(None, remarks))
-        line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, origin, said)
+        line = _COPY % (row.get("copy", "-"), _kind(row), row["node"], age, origin, said)
         text += line.rstrip() + "\n"
     return text
+
+
+def _kind(row: dict[str, Any]) -> str:
+    if row.get("primary"):
+        return "present disks"
+    return "unknown" if row["kind"] == "unknown" else replica_word(row["kind"], row.get("origin"))
 
 
 def notification_status(value: object, presentation: Presentation) -> str:

@@ -57,8 +57,12 @@ def _kind(entry: Json) -> str:
     kind: str = entry["kind"]
     if kind in ("snapshot", "backup"):
         return kind
-    is_kept = kind == "last-state" or entry.get("copy", {}).get("origin") in ("set-aside", "left")
-    return "kept replica" if is_kept else "replica"
+    return replica_word(kind, entry.get("copy", {}).get("origin"))
+
+
+def replica_word(kind: str, origin: str | None) -> str:
+    """Returns the manual's word for a replica with the API's ``kind`` and ``origin``."""
+    return "kept replica" if kind == "last-state" or origin in ("set-aside", "left") else "replica"
 
 
 def _notes(entry: Json) -> list[str]:

@@ -90,9 +90,7 @@ class SourcePath(_InSource):
     volume: str | None = Field(None, description="The volume ID of a backup.")
     vmid: Vmid | None = Field(None, description="The guest that 'snapshot' or 'copy' belongs to.")
     snapshot: str | None = Field(None, description="The name of a snapshot.")
-    copy_id: str | None = Field(
-        None, alias="copy", description="The ID of a replica, restore point or last state."
-    )
+    copy_id: str | None = Field(None, alias="copy", description="The ID of a replica.")
 
     def source(self) -> sources.Name:
         return sources.Name(self.volume, self.vmid, self.snapshot, self.copy_id)
@@ -133,7 +131,7 @@ async def download_from_backup(ctx: Context, p: BackupDownload) -> Streamed:
 
 @method("GET", f"{_OWN}/list", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def list_files(ctx: Context, p: SourcePath) -> Encoded[list[FileRow]]:
-    """List a folder in a backup, a snapshot or a copy on this node.
+    """List a folder in a backup, a snapshot or a replica on this node.
     This needs VM.Backup on the guest, and Datastore.AllocateSpace on the source's storages.
     After an error with the code 'files-opening', ask again.
     """
@@ -142,7 +140,7 @@ async def list_files(ctx: Context, p: SourcePath) -> Encoded[list[FileRow]]:
 
 @method("GET", f"{_OWN}/download", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def download_files(ctx: Context, p: SourceDownload) -> Streamed:
-    """Download a file or a folder from a backup, a snapshot or a copy on this node.
+    """Download a file or a folder from a backup, a snapshot or a replica on this node.
     This needs the same rights as the list.
     """
     return await _download(ctx, p)

@@ -150,7 +150,7 @@ class Kind(Enum):
         needs_quorum=False,
         passes_lock=_any_lock,
     )
-    ROLLBACK_TO_POINT = Rules("rollback to a restore point", passes_lock=lambda lock: lock == "rollback")
+    ROLLBACK_TO_POINT = Rules("rollback to a replica", passes_lock=lambda lock: lock == "rollback")
     TAKE_OVER = Rules("take over from replica", (Origin.USER, *_DAEMON), passes_lock=_any_lock, anywhere=True)
     """Promotes a copy of the guest's disks on this node."""
 

@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.configs import parse_config
@@ -173,7 +174,7 @@ class ReplicaFacts:
                 return _moved(file, origin, vmid, lock), None
             decision = replace(decision, source=origin)  # its disks become the last state
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
-        assert needs is not None and copy is not None, "the decision was based on this restore point"
+        assert needs is not None and copy is not None, "the decision was based on this replica"
         state = self._freshness.on_node(copy.job, decision.target)
         lag_s = state.behind_s(last_heartbeat) if state is not None else last_heartbeat - copy.at
         lost_s = age_limit.lost_s(None if state is not None and state.loses_nothing else lag_s)
@@ -265,8 +266,12 @@ def replica_used(sid: str, record: Failover) -> Event:
 
 
 def lost_snapshots(sid: str, record: Failover) -> list[Event]:
-    """Returns a log event if the switch to a replica has cost the guest snapshots."""
-    if not (names := [f"'{name}'" for name in record.stale_snapshots]):
-        return []
-    loss = f"it has lost the snapshot{'s' * (len(names) > 1)} {', '.join(names)}, which the replica lacked"
-    return [Event("left_behind", {"service": sid, "loss": loss})]
+    """Returns log events if the switch to a replica has cost the guest snapshots or earlier replicas."""
+    events = []
+    for noun, is_replica in (("snapshot", False), ("earlier replica", True)):
+        names = [f"'{name}'" for name in record.stale_snapshots if tree.is_point_name(name) is is_replica]
+        if names:
+            lost = f"the {noun}{'s' * (len(names) > 1)} {', '.join(names)}"
+            loss = f"it has lost {lost}, which the replica lacked"
+            events.append(Event("left_behind", {"service": sid, "loss": loss}))
+    return events

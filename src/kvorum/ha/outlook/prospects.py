@@ -206,9 +206,8 @@ class Prospects:
             now = later = fits.failover(vmid, file, target).lost
             if replica is not None and replica.neglect is None:
                 later = fits.failover(vmid, file, target, replicated=True).lost
-            sentences += [
-                found.sentence for found in now if found.code is not Code.SNAPSHOT or found in later
-            ]
+            states = (Code.SNAPSHOT, Code.EARLIER_REPLICA)
+            sentences += [found.sentence for found in now if found.code not in states or found in later]
         return sentences
 
     def quoted(self, sid: str, text: str) -> Finding:

@@ -53,7 +53,7 @@ class Sleep(NodePath):
     wake: str | None = Field(
         None,
         max_length=128,
-        description="When the node wakes to take the replicas' changes and the backups' copies: a schedule "
+        description="When the node wakes to take the replicas' changes and the new backups: a schedule "
         "such as 03:00, or 'never'. By default, the node keeps its last schedule.",
     )
     test: Boolean | None = Field(
@@ -114,7 +114,7 @@ async def sleep_plan(ctx: Context, p: NodePath) -> SleepPlan:
 )
 async def sleep(ctx: Context, p: Sleep) -> Work:
     """Switch a node off on purpose, so that it raises no alarm. With a schedule, it wakes by itself, takes
-    the replicas' changes and the backups' copies, and switches itself off again.
+    the replicas' changes and the new backups, and switches itself off again.
 
     For a node that is off already, '--wake never' records that this is on purpose.
     """
@@ -266,7 +266,11 @@ async def _follow_test(store: Store, node: str, schedule: str, log: TaskLog) -> 
     now = absences.read(store, node)
     if now is not None and now.resumes and (now.back or now.since > began.since):
         waking = absences.moment(next_waking(schedule))
-        log.line(task_lines.result(f"{node} has woken. It takes its copies, and then sleeps until {waking}."))
+        log.line(
+            task_lines.result(
+                f"{node} has woken. It takes its replicas and backups, and then sleeps until {waking}."
+            )
+        )
     elif store.membership.is_online(node):
         raise KvorumError(f"{node} has not switched itself off and on in time; see its journal.")
     else:

@@ -50,7 +50,9 @@ def obstacles(facts: Facts) -> Iterator[Finding]:
         return Finding(code, message, values={"node": node, **values})
 
     if len(facts.voters.nodes) < 2:
-        yield finding("single-node", f"{node} is the only node, so it has no copies to take. Shut it down.")
+        yield finding(
+            "single-node", f"{node} is the only node, so it has no replicas or backups to take. Shut it down."
+        )
         return
     if facts.running:
         message = f"{node} still runs {facts.running}. Move its guests to another node, or shut them down."

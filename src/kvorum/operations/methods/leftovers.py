@@ -41,7 +41,7 @@ class CleanupParameters(LeftoversParameters):
             "failover."
         ),
     )  # fmt: skip
-    force: Boolean = Field(False, description="Remove the last state even if it may be the VM's last copy.")
+    force: Boolean = Field(False, description="Remove the kept replica even if it may be all that is left.")
 
 
 @method("GET", "/kvorum/nodes/{node}/leftovers", permission=Privilege("/", "Sys.Audit"), where=Where.NODE,

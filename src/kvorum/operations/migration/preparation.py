@@ -144,7 +144,7 @@ class Preparation:
                 await copy_snapshots(self._storages, states, volume, "a migration")
                 await self._clear(volume)
         except KvorumError as error:
-            session.warnings.append(f"the restore points of '{volume}' can't be copied: {error}")
+            session.warnings.append(f"the earlier replicas in '{volume}' can't be copied: {error}")
             for disk in seeded:
                 await self._storages.volumes.remove(session.volumes[disk.key], releasing=request.token)
                 session.volumes[disk.key] = await self._allocate(session, disk)

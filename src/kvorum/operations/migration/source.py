@@ -250,7 +250,7 @@ class Migration:
             return
         if replicas := self._request.copies:
             self._log.line(
-                detail(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
+                detail(f"the target already has a replica of {', '.join(replicas)}; only changes are sent")
             )
         if others := [key for key in self._replica.volumes if key not in replicas]:
             self._log.line(
@@ -377,7 +377,7 @@ class Migration:
         disks = [msgspec.structs.replace(disk, size=sizes.get(disk.key, disk.size)) for disk in request.disks]
         self._request = msgspec.structs.replace(request, disks=disks, turn=endpoint)
         for key in self._converted:
-            self._log.line(f"{key} can't have restore points, so this node copies it for its replica")
+            self._log.line(f"{key} can't have snapshots, so this node copies it for its replica")
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
@@ -402,7 +402,7 @@ class Migration:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
         if self._protection is not None and self._request.seeds.keys() - answer.seeded:
             self._log.warn(
-                f"the restore points of job {self._protection.job} on node '{self._options.target}' are "
+                f"the earlier replicas of job {self._protection.job} on node '{self._options.target}' are "
                 f"lost, because that node has not copied their {' and '.join(self._request.seeds)}; "
                 "this needs a storage with snapshots"
             )
@@ -425,7 +425,7 @@ class Migration:
             self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
         kept |= tree.snapshots(self._parsed(request.config)).keys()
         for name in sorted(tree.snapshots(config).keys() - kept):
-            text = f"snapshot '{name}', a restore point inside the disks on this node, is removed"
+            text = f"the earlier replica '{name}' inside the disks on this node is removed"
             self._log.warn(CodedWarning(text, ErrorCode.RESTORE_POINT_REMOVED.cause(snapshot=name)))
 
     async def _record_commit(self) -> None:

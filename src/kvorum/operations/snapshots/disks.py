@@ -100,7 +100,7 @@ class Disks:
                 raise GuestError(
                     f"{self._label}: '{volume}' already has a snapshot '{name}', which the {self._type.noun} "
                     "does not list; choose another name. If it is from before a failover, "
-                    f"'{self._type.timeline(self._vmid)}' lists its last state, and can delete it"
+                    f"'{self._type.timeline(self._vmid)}' lists it as a kept replica, and can delete it"
                 )
 
     async def check_rollback(

@@ -154,7 +154,7 @@ class DepartureClaims(RecordClaimant[Note]):
         for name in record.volumes if record.may_have_left else ():
             yield Claim(
                 name=name, type=self.label, holder=_departure_holder(record),
-                reason=f"it may be the last copy of {record.label}, until node '{record.target}' confirms "
+                reason=f"it may be all that is left of {record.label}, until node '{record.target}' confirms "
                 "that the migration is complete",
                 remedy=f"run '{record.type.disk_command} cleanup' when the {record.type.noun}'s node is "
                 "online",
@@ -510,9 +510,9 @@ class Unfinished:
             )
         for name in left.earlier:
             if unneeded:
-                task_log.warn(f"snapshot '{name}', a restore point, is not kept, because {unneeded}")
+                task_log.warn(f"the earlier replica '{name}' is not kept, because {unneeded}")
             else:
-                task_log.line(f"snapshot '{name}' is now a restore point of job {left.job}")
+                task_log.line(f"the earlier replica '{name}' now belongs to job {left.job}")
         return msgspec.structs.replace(note, departure=None)
 
     async def _may_remove_old_disks(self, note: Note, task_log: TaskLog) -> bool:
@@ -535,7 +535,9 @@ class Unfinished:
         else:
             doubt = "" if note.is_confirmed and node == note.target else await self._old_disks().doubt(vmid)
         if doubt:
-            raise GuestError(f"{', '.join(present)} may be the {note.type.noun}'s last copy, because {doubt}")
+            raise GuestError(
+                f"{', '.join(present)} may be all that is left of the {note.type.noun}, because {doubt}"
+            )
         return True
 
     def _is_elsewhere(self, vmid: int) -> bool:

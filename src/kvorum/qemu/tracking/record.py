@@ -157,7 +157,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return self
         known, doubt = self.known.get(reading.reader, ()), self.doubt
         if known and reading.base and reading.base not in known:
-            doubt = "its node does not remember the replica's newest restore point"
+            doubt = "its node does not remember the newest replica"
         latest = (*(each for each in known if each != reading.base), reading.base, reading.point)
         return replace(self, known={**self.known, reading.reader: latest[-_MAX_KNOWN:]}, doubt=doubt)
 

@@ -48,7 +48,7 @@ async def of_point(replicas: Replicas, job: str, id: str) -> tuple[str, Original
     """Returns a restore point with its id, or the newest one for an empty id. Raises ``KvorumError``."""
     replica, point = await asyncio.to_thread(replicas.point, job, id)
     volumes = {key: (volume, point.snapshot) for key, volume in point.disks.items()}
-    return point.id, Original(parse_config(replica.vmid, point.config), volumes, f"restore point {point.id}")
+    return point.id, Original(parse_config(replica.vmid, point.config), volumes, f"replica {point.id}")
 
 
 async def clone(
@@ -104,7 +104,7 @@ async def clone_copy(
     volumes = {key: volume for key, volume in original.volumes.items() if key in own}
     needs = [await _need(storages, VolumeId.parse(source), snapshot) for source, snapshot in volumes.values()]
     async with (
-        manager.gate.hold(Operation(Kind.CREATE, newid, origin, f"clone of a copy of {config.vmid}")),
+        manager.gate.hold(Operation(Kind.CREATE, newid, origin, f"clone of a replica of {config.vmid}")),
         storages.space.reserve(needs) as room,
         unfinished.operation(newid, "clone", creates_guest=True, type=config.type, log=log) as operation,
     ):
@@ -149,7 +149,7 @@ def cloned(
         if key in config.disks or re.fullmatch(r"dev\d+", key) or has_external_effects(key, value)
     )
     lacking = ((key, disk.file) for key, disk in config.disks.items() if key not in disks)
-    warnings = [f"{key}: '{path}' is not in the restore point and is omitted" for key, path in lacking]
+    warnings = [f"{key}: '{path}' is not in the replica and is omitted" for key, path in lacking]
     return new.edit({}, omitted), warnings
 
 

@@ -55,7 +55,7 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
         copy = target
     if isinstance(target, KeptCopy) and target.kind == "disks" and is_primary(survey, target):
         return (
-            f"the disks on node '{node}' are the primary of {survey.label}, and can't be deleted as a copy; "
+            f"the disks on node '{node}' are the present disks of {survey.label}, and no replica; "
             f"they are deleted with the {survey.type.noun}: {survey.type.command} destroy {vmid}"
         )
     if isinstance(target, KeptCopy) and (reason := _doubt_about_files(survey, target, force=force)):
@@ -63,17 +63,17 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
     if _kind(target) == "disks" and node == survey.owner:
         return (
             f"the configuration of {survey.label} is on node '{node}' and names these volumes; "
-            f"first move it back to its primary on node '{survey.primary}'"
+            f"first move it back to its present disks on node '{survey.primary}'"
         )
     if (isinstance(target, Replica) or target.kind == "replica") and has_job(survey, target.job, node):
         return (
-            f"job '{target.job}' uses this replica, and builds on its newest restore point; to delete that, "
+            f"job '{target.job}' uses this replica, and builds on it; to delete it, "
             f"first delete the job: pvesr delete {target.job} --keep 1"
         )
     if copy is not None and not force and (reason := risk(survey, copy)):
         return (
-            f"{copy.describe(survey.now)}{',' if copy.at else ''} may be the last copy of {survey.label}, "
-            f"because {reason}; save it with 'pvesr clone-copy {survey.arguments(copy)} NEWID', or delete it "
+            f"{copy.describe(survey.now)}{',' if copy.at else ''} may be all that is left of {survey.label}, "
+            f"because {reason}; save it with '{survey.clone_command(copy)}', or delete it "
             "anyway with --force 1"
         )
     return ""
@@ -118,8 +118,8 @@ class Deletion:
         found += [state for state in await self._last_states.of(vmid) if state.snapshot == id]
         if not found:
             raise ReplicationError(
-                f"the copy '{id}' of {self._manager.label(vmid)} does not exist on node "
-                f"'{self._store.node}'; '{self._manager.registry.timeline(vmid)}' lists the copies"
+                f"the replica '{id}' of {self._manager.label(vmid)} does not exist on node "
+                f"'{self._store.node}'; '{self._manager.registry.timeline(vmid)}' lists the replicas"
             )
         return found[0]
 
@@ -129,7 +129,7 @@ class Deletion:
         target = await self.find(vmid, id)
         if failover.pending(self._store, vmid):
             raise ReplicationError(
-                f"{self._manager.label(vmid)} is failing over and may need this copy; try again when it runs"
+                f"{self._manager.label(vmid)} is failing over and may need this replica; wait until it runs"
             )
         if reason := refusal(await self._inventory.survey(vmid), self._store.node, target, force=force):
             raise ReplicationError(reason)
@@ -141,11 +141,11 @@ class Deletion:
         # A migration may be writing to the disks, and a rollback reads a restore point.
         if lock == ROLLBACK_LOCK or (lock and is_disks):
             raise ReplicationError(
-                f"{self._manager.label(vmid)} is locked ({lock}) and may need this copy; try again afterwards"
+                f"{self._manager.label(vmid)} is locked ({lock}) and may need this replica; try again later"
             )
         if not await self._receiver.replicas.release(target.job):
             raise ReplicationError(
-                f"a restore point of {self._manager.label(vmid)} is being read; try again afterwards"
+                f"a replica of {self._manager.label(vmid)} is being read; try again afterwards"
             )
         return target
 
@@ -154,13 +154,13 @@ class Deletion:
         target = await self.check(vmid, id, force=force)  # before ``exclusive`` interrupts a run
         is_in_replica = isinstance(target, Replica) or _kind(target) in ("replica", "restore-point")
         async with (
-            self._manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.USER, "deletion of a copy")),
+            self._manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.USER, "deletion of a replica")),
             self._receiver.exclusive(target.job) if is_in_replica else contextlib.nullcontext(),
         ):
             home = primary.node_of(self._store, vmid)
             job, target = target.job, await self.check(vmid, id, force=force)
             if target.job != job:
-                raise ReplicationError(f"the copy '{id}' has just been set aside; try again")
+                raise ReplicationError(f"the replica '{id}' has just been set aside; try again")
             if is_in_replica:
                 await self._delete_from_replica(vmid, job, id, home)
             elif isinstance(target, KeptCopy) and target.kind == "disks":
@@ -170,7 +170,7 @@ class Deletion:
                 for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
                     await self._last_states.delete(state, home, log)
         log.line(
-            result(f"deleted the copy '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
+            result(f"deleted the replica '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
         )
 
     async def _delete_from_replica(self, vmid: int, job: str, id: str, home: str) -> None:

@@ -100,7 +100,7 @@ class Inventory:
                     return (await self.survey(vmid)).summary()
             except (KvorumError, TimeoutError):
                 type = self._manager.type_of(vmid)
-                return f"{type.label(vmid)}: its copies are unknown; see '{type.timeline(vmid)}'"
+                return f"{type.label(vmid)}: its replicas are unknown; see '{type.timeline(vmid)}'"
 
         return await asyncio.gather(*map(summary, sorted(vmids)))
 

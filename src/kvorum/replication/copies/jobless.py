@@ -39,6 +39,6 @@ class JoblessReplicas(Keeper):
         if replica.points:
             return about_copies(replica.vmid, GuestType.of_id(self._store.guests(), replica.vmid))
         return (
-            f"the replica {replica.job} has no restore point; to delete it, run: pvesr delete-copy "
+            f"the replica {replica.job} was never completed; to delete it, run: pvesr delete-copy "
             f"{replica.vmid} {replica.job} --node {self._store.node}"
         )

@@ -53,7 +53,7 @@ class CopyKeeper:
         self._inventory, self._last_states = inventory, last_states
         self.tenures = last_states.tenures
         self.finisher = Finisher(
-            "copies of guests", self._keep_all, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
+            "replicas of guests", self._keep_all, _nothing, asyncio.Event(), Urgency.BEFORE_GUESTS,
             retry_s=RETRY_S, follows_membership=True,
         )  # fmt: skip
         files = self._store.on_files(primary.FOLDER, FILE, disk_ids.FOLDER, off_nodes.FOLDER)
@@ -192,7 +192,7 @@ class CopyKeeper:
                 return
             if not await self._promoter.release_replica(replica.job, DaemonLog()):
                 raise ReplicationError(
-                    f"a restore point of {self._manager.label(vmid)} is being read; try again later"
+                    f"a replica of {self._manager.label(vmid)} is being read; try again later"
                 )
             if self._is_in_the_way(await self._replicas.current(replica.job)):
                 await self._replicas.set_aside(replica.job)

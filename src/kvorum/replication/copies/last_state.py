@@ -396,7 +396,7 @@ class LastStates(Keeper):
                 )
             await self._receiver.replicas.release(job, is_urgent=True)
             self._conversions[job] = asyncio.create_task(
-                self._convert_to_replica(record, request), name=f"last state {job}"
+                self._convert_to_replica(record, request), name=f"kept replica {job}"
             )
         task = self._conversions[job]
         await asyncio.wait({task}, timeout=CONVERT_WAIT_S)
@@ -603,7 +603,7 @@ class LastStates(Keeper):
             )
             if gone >= {*volumes}:
                 why = (
-                    f"a last state of {GuestType.of_text(state.config).label(state.vmid)} no longer exists; "
+                    f"a kept replica of {GuestType.of_text(state.config).label(state.vmid)} is gone; "
                     f"to delete its record, run: pvesr delete-copy {state.vmid} {state.snapshot} --node "
                     f"{self._manager.store.node}"
                 )
@@ -630,19 +630,19 @@ class LastStates(Keeper):
         states, home = await self.of(vmid), primary.node_of(self._manager.store, vmid)
         if states and not insist and (doubt := await self._doubt(vmid)):
             raise ReplicationError(
-                f"{doubt}, so its last state may be its last copy; see "
+                f"{doubt}, so its kept replica may be all that is left of it; see "
                 f"'{self._manager.registry.timeline(vmid)}', or add --force 1 to remove it anyway"
             )
         if not states:
             log.warn(
-                f"node '{self._manager.store.node}' has no last state of {self._manager.label(vmid)}, so "
-                f"nothing was removed; '{self._manager.registry.timeline(vmid)}' lists its copies"
+                f"node '{self._manager.store.node}' has no kept replica of {self._manager.label(vmid)}, so "
+                f"nothing was removed; '{self._manager.registry.timeline(vmid)}' lists its replicas"
             )
         for state in states:
-            operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
+            operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its kept replica")
             async with self._manager.gate.hold(operation):
                 await self.delete(state, home, log)
-            log.line(f"removed the last state of {self._manager.label(vmid)} from before its failover")
+            log.line(f"removed the kept replica of {self._manager.label(vmid)} from before its failover")
 
     async def delete(self, state: LastState, home: str, log: TaskLog) -> None:
         """Delete one last state. The caller holds the VM in the gate. Raises ``KvorumError``.
@@ -651,7 +651,7 @@ class LastStates(Keeper):
         """
         if not await self._receiver.replicas.release(state.job):
             label = self._manager.label(state.vmid)
-            raise ReplicationError(f"a copy of {label} is being read; try again afterwards")
+            raise ReplicationError(f"a replica of {label} is being read; try again afterwards")
         await self.secure(state.vmid)  # newer content of its volumes then has a claim of its own
         async with contextlib.AsyncExitStack() as locks:
             # After migrations, the volumes may belong to the replica of another job than ``state.job``.
@@ -706,7 +706,7 @@ class LastStates(Keeper):
         except StorageError:
             if not await self._is_damaged(volume):
                 raise
-            log.line(f"'{volume}' is damaged, so it stays as it is until no other copy needs it")
+            log.line(f"'{volume}' is damaged, so it stays as it is until no other replica needs it")
 
     async def _release(self, state: LastState, volume: VolumeId) -> str:
         """Remove a volume of a last state. If something else keeps the volume, returns why it stays."""

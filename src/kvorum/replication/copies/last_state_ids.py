@@ -36,4 +36,4 @@ def publisher(store: Store, last_states: LastStates) -> Reconciler:
         vmids = sorted({state.vmid for state in await last_states.all()})[:_MAX_IDS]
         store.keep_published(KEY, msgspec.msgpack.encode(vmids) if vmids else None)
 
-    return Reconciler("last states", publish, on=[last_states.changed.watch])
+    return Reconciler("kept replicas", publish, on=[last_states.changed.watch])

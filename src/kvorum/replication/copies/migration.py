@@ -226,15 +226,15 @@ class ReplicaCopies(Copies):
         except KvorumError as error:
             if request.copies or request.arrived:  # the target would delete them from the guest's new disks
                 raise KvorumError(
-                    f"can't read the restore points of job {job.id} on node '{target}': {error}; try again"
+                    f"can't read the earlier replicas of job {job.id} on node '{target}': {error}; try again"
                 ) from error
-            log.warn(f"the restore points of job {job.id} are lost, because they can't be read: {error}")
+            log.warn(f"the earlier replicas of job {job.id} are lost, because they can't be read: {error}")
             replica = None
         is_unused = replica is not None and replica.points and not (request.copies or request.arrived)
         if is_unused:  # see ``CopyKeeper.settle``
             log.warn(
-                f"the replica of job {job.id} on node '{target}' is not used, and is set aside with its "
-                f"restore points; it takes space until you delete it (see '{config.type.timeline(vmid)}')"
+                f"the replica of job {job.id} on node '{target}' is not used, and is set aside with the "
+                f"earlier ones; it takes space until you delete it (see '{config.type.timeline(vmid)}')"
             )
             replica = None
         plan = across_migration(job, config, request, disks, replica, log)
@@ -252,7 +252,7 @@ class ReplicaCopies(Copies):
         if job is None or job.removing or job.target not in (store.node, target):
             return f"job {left.job} no longer replicates to this node"
         if primary.node_of(store, vmid) == store.node:
-            return f"this node has the {self._manager.type_of(vmid).noun}'s primary again"
+            return f"this node has the {self._manager.type_of(vmid).noun}'s present disks again"
         if self._failures[left.point] >= INTERRUPTING_TRIES:
             begun = await self._receiver.replicas.current(job.id)
             if begun is not None and begun.volumes and not begun.points:

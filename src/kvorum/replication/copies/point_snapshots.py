@@ -45,7 +45,7 @@ MAX_SNAPSHOTS = 100
 
 Each enlarges the guest's configuration, and its TPM state may have to be copied before the guest can run.
 """
-UNDO_NOTE = "The disks before going back to a restore point"
+UNDO_NOTE = "The disks before going back to a replica"
 _POINT = re.compile(rf"{PREFIX}[0-9a-f]{{16}}")
 
 
@@ -91,8 +91,8 @@ def across_failover(
         points.append(newest)
     if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
         log.warn(
-            f"the restore points of job {replica.job} with the ids {', '.join(each.id for each in lost)} are "
-            f"lost, because a VM with a TPM keeps only {MAX_SNAPSHOTS} as snapshots"
+            f"the earlier replicas of job {replica.job} with the ids {', '.join(each.id for each in lost)} "
+            f"are lost, because a VM with a TPM keeps only {MAX_SNAPSHOTS} as snapshots"
         )
         return points[-MAX_SNAPSHOTS:]
     return points
@@ -185,7 +185,7 @@ def across_migration(
     newest |= {each.name for each in here if not files >= {disk.file for disk in each.disks.values()}}
     expired = names - newest
     for name in sorted(expired):
-        log.line(detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.retention}"))
+        log.line(detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
     wanted = [each for each in points if each in undoing or (each in there and each.snapshot in newest)]
@@ -198,8 +198,8 @@ def across_migration(
             seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
         for key in sorted(point.disks.keys() - config.disks.keys() - former.keys()):
             log.warn(
-                f"restore point {point.id} loses {key}, because the {config.type.noun} no longer has that "
-                "disk"
+                f"the earlier replica {point.id} loses {key}, because the {config.type.noun} no longer has "
+                "that disk"
             )
     if lost := [each.id for each in wanted if each not in usable]:
         why = f"the {config.type.noun} does not use the volumes that hold them"
@@ -208,7 +208,9 @@ def across_migration(
             if len(usable) == MAX_SNAPSHOTS
             else why
         )
-        log.warn(f"the restore points of job {job.id} with the ids {', '.join(lost)} are lost, because {why}")
+        log.warn(
+            f"the earlier replicas of job {job.id} with the ids {', '.join(lost)} are lost, because {why}"
+        )
     staying = [each.name for each in here if each.name in newest]
     return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)
 
@@ -265,7 +267,7 @@ def _as_snapshot(
 def removal(vmid: int, *, stays_in_sync: bool = False) -> Operation:
     """Returns the operation that removes restore points from a guest's disks. A mark stays true."""
     return Operation(
-        Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points", stays_in_sync=stays_in_sync,
+        Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove earlier replicas", stays_in_sync=stays_in_sync,
         keeps_content=True,
     )  # fmt: skip
 
@@ -305,10 +307,10 @@ async def expire(
             await registry.replace(config, tree.deleted(config, name), who="root@pam")
             if name in expired:
                 log.line(
-                    detail(f"restore point '{name}' has expired, because job {job.id} keeps {job.retention}")
+                    detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}")
                 )
             else:
-                log.warn(f"restore point '{name}' has given way, because its storage is nearly full")
+                log.warn(f"the earlier replica '{name}' has given way, because its storage is nearly full")
     return doomed != expired
 
 

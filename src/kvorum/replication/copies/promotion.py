@@ -140,7 +140,9 @@ class Promoter:
             )
             after = with_points(judge, after, replica, points, expires=job is not None)
         elif replica is not None and (lost := ", ".join(each.id for each in replica.points[:-1])):
-            log.warn(f"the restore points with the ids {lost} are lost, because a template has no snapshots")
+            log.warn(
+                f"the earlier replicas with the ids {lost} are lost, because a template has no snapshots"
+            )
         record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
@@ -161,8 +163,8 @@ class Promoter:
             async with self._committing:
                 await commit(store, file, move, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
-        what = "the disks of its replica" if replica is not None else "the copy of its disks"
-        log.line(result(f"{after.label} uses {what} on node '{store.node}', as they were at {moment}"))
+        what = f"the disks of its replica on node '{store.node}'"
+        log.line(result(f"{after.label} uses {what}, as they were at {moment}"))
         return record
 
     async def _prepare(
@@ -175,8 +177,8 @@ class Promoter:
         assert replica.newest is not None
         if primary.is_promoted(self._store, replica):
             raise ReplicationError(
-                f"this restore point is inside the present disks of {config.label}, and would overwrite "
-                f"them; '{config.type.timeline(replica.vmid)}' lists the other copies"
+                f"this replica is inside the present disks of {config.label}, and would overwrite "
+                f"them; '{config.type.timeline(replica.vmid)}' lists the other replicas"
             )
         # The rollback comes first, so that no half-written volume has the name of a disk.
         for volume in replica.newest.disks.values():

@@ -88,11 +88,11 @@ class Recoveries:
             if copy.id == id or (not id and (copy.kind, copy.job) == ("replica", job)):
                 return copy
         wanted = (
-            f"copy '{id}' of {self._manager.label(vmid)}" if id else f"restore point of replication job {job}"
+            f"replica '{id}' of {self._manager.label(vmid)}" if id else f"replica of replication job {job}"
         )
         raise ReplicationError(
             f"node '{self._store.node}' has no {wanted}; '{self._manager.registry.timeline(vmid)}' lists "
-            "the copies and their nodes"
+            "the replicas and their nodes"
         )
 
     async def original(self, vmid: int, id: str) -> Original:
@@ -161,7 +161,7 @@ class Recoveries:
                 await self._move_here(file, vmid, who)
                 log.line(f"{survey.label} is on node '{copy.node}' again, which has its disks")
                 return
-            async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
+            async with self._unfinished.operation(vmid, "start from a replica", log=log) as operation:
                 local = await self._volumes_of(vmid, copy, operation, log)
                 epoch = await self._promoter.begin(vmid, local)
                 survey = await self._permit_in_epoch(vmid, copy, epoch, confirmed=confirmed)
@@ -276,7 +276,7 @@ class Recoveries:
             for state in (each for each in await self._last_states.of(vmid) if each.snapshot == copy.id):
                 if lost := sorted(name for name in state.lost_snapshots if not name.startswith(PREFIX)):
                     log.warn(
-                        f"a last state does not bring the {survey.type.noun}'s earlier snapshots back: "
+                        f"a kept replica does not bring the {survey.type.noun}'s earlier snapshots back: "
                         f"{', '.join(lost)}"
                     )
             await self._last_states.release_used(vmid, copy.id, used)
@@ -329,7 +329,7 @@ class Recoveries:
         copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
         limit_s = limit_for(self._max_age_s(vmid), is_sync=first_sync.is_done(self._store, vmid))
         if copy is None or is_too_old(self._lag_s(copy, survey.primary), limit_s):
-            advice = survey.advice() or "No node that answers has a copy."
+            advice = survey.advice() or "No node that answers has a replica."
             raise KvorumError(f"{refusal}.\n{advice}").meaning(Failure.NEVER)
         log.warn(f"{refusal}, and its old node is off, so it uses {copy.describe(survey.now)}")
         await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
@@ -338,7 +338,7 @@ class Recoveries:
 def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source: str) -> CodedText:
     """Returns the entry for the history of failovers."""
     is_replica = copy.kind == "replica"
-    what = "its replica" if is_replica else "a copy of its disks"
+    what = "its replica" if is_replica else "an earlier or kept replica"
     sentence = f"HA: {type.prefix}:{record.vmid} was switched by hand to {what} on {copy.node}"
     values: dict[str, str | int] = {"vmid": record.vmid, "node": copy.node}
     if source and record.lost_s:
@@ -361,6 +361,6 @@ def check_replaceable(config: GuestConfig | None, copy: KeptCopy) -> None:
     )
     if reason := next((text for text, applies in reasons if applies), ""):
         raise ReplicationError(
-            f"{config.label} has its disks and {reason}, so it can't switch to a copy; make a new "
-            f"{config.type.noun} from the copy instead: pvesr clone-copy {vmid} {copy.id} NEWID"
+            f"{config.label} has its disks and {reason}, so it can't switch to a replica; make a new "
+            f"{config.type.noun} from the replica instead: {config.type.timeline(vmid)} --clone {copy.id}"
         )

@@ -34,7 +34,7 @@ def require(ctx: Context, vmid: int, copy: Replica | KeptCopy | LastState, privi
     """Raise ``PermissionDenied`` unless ``may_use`` is true."""
     ctx.require(f"/vms/{vmid}", privilege)
     if not may_use(ctx, vmid, copy, privilege):
-        what = f"the replica '{copy.job}'" if isinstance(copy, Replica) else f"the copy '{copy.id}'"
+        what = f"the replica '{copy.job if isinstance(copy, Replica) else copy.id}'"
         raise refusal_of_earlier(ctx, vmid, what, f"/vms, {privilege}")
 
 
@@ -49,7 +49,7 @@ def require_mounting(ctx: Context, vmid: int, copy: KeptCopy) -> None:
     if copy.node != (primary.node_of(ctx.store, vmid) or registry.owner(vmid)):
         raise PermissionDenied(
             f"only root can use the volumes on node '{copy.node}', because only their names connect them "
-            f"with CT {vmid}; choose another copy, or ask root"
+            f"with CT {vmid}; choose another replica, or ask root"
         )
 
 

@@ -38,7 +38,7 @@ class SpentPoints:
         self._stopped: dict[int, int] = {}
         """The gate's count of uses, for each guest that the last sweep has found stopped."""
         guests = manager.store.on_files(f"nodes/{manager.store.node}/")
-        self.reconciler = Reconciler("spent restore points", self._step, on=[guests])
+        self.reconciler = Reconciler("expired replicas", self._step, on=[guests])
 
     async def _step(self) -> None:
         """Sweep every ``SWEEP_S``, until all guests are clean."""
@@ -56,7 +56,7 @@ class SpentPoints:
             try:
                 await self._sweep(vmid)
             except (KvorumError, TimeoutError) as error:
-                log.debug("guest %d: its spent restore points are deleted later: %s", vmid, error)
+                log.debug("guest %d: its expired replicas are deleted later: %s", vmid, error)
         self._stopped = {vmid: manager.gate.use_count(vmid) for vmid in vmids if not manager.running(vmid)}
 
     async def _sweep(self, vmid: int) -> None:
@@ -74,7 +74,7 @@ class SpentPoints:
                 if manager.registry.file(vmid).version == version and await self._is_own(vmid, volume):
                     disks = await present_disks(manager, self._storages, vmid)
                     await disks.delete({str(volume): Disk(str(volume), {})}, name, DaemonLog())
-                    log.info("deleted the former restore point '%s' from '%s'", name, volume)
+                    log.info("deleted the expired replica '%s' from '%s'", name, volume)
             if manager.running(vmid):
                 return  # one pause in a sweep, or the guest's requests would time out
 

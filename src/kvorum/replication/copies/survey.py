@@ -24,8 +24,8 @@ DISKS = "disks"
 """The id of the copy that consists of the volumes which the guest's configuration names."""
 _NAMES = {
     "replica": "replica",
-    "restore-point": "restore point",
-    "last-state": "last state",
+    "restore-point": "earlier replica",
+    "last-state": "kept replica",
     "disks": "set of disks",
 }
 
@@ -170,16 +170,16 @@ class Survey:
         if node != self.primary:
             return f"the {self.type.noun} may have moved there, and have newer data" if self.is_stale else ""
         is_in_sync = any(copy.session for copy in self.copies)
-        return "" if is_in_sync else "it has the primary, which may have newer data"
+        return "" if is_in_sync else "it has the present disks, which may have newer data"
 
     def summary(self) -> str:
         """Returns a line that says which copy is the newest, and what is unknown."""
         if self.primary in self.holdings:
-            best = f"its disks on node '{self.primary}' are the newest known copy, and it will use them"
+            best = f"its disks on node '{self.primary}' are the newest known state, and it will use them"
         elif (copy := self.newest) is not None:
-            best = f"the newest known copy is {copy.id}, {copy.describe(self.now)}"
+            best = f"the newest known state is {copy.id}, {copy.describe(self.now)}"
         else:
-            best = "no online node has a copy"
+            best = "no online node has a replica"
         absent = sorted({*self.offline, *self.silent})
         doubts = [f"node '{node}' is unknown: {clause}" for node in absent if (clause := self.unknown(node))]
         return "; ".join([f"{self.label}: {best}", *doubts])
@@ -200,7 +200,7 @@ class Survey:
         for key in sorted(copy.stamps.keys() & original.stamps.keys()):
             if copy.stamps[key].inode == original.stamps[key].inode:
                 return (
-                    f"'{copy.volumes[key][0]}' on node '{copy.node}' is no copy, but the disk that "
+                    f"'{copy.volumes[key][0]}' on node '{copy.node}' is no replica, but the disk that "
                     f"{self.label} has on node '{original.node}': both nodes seem to use the "
                     "same directory; if they do, mark the storage as shared"
                 )
@@ -259,8 +259,14 @@ class Survey:
 
     def arguments(self, copy: KeptCopy) -> str:
         """Returns the words that name a copy in a command, with its node if the id is ambiguous."""
-        is_ambiguous = any(each.id == copy.id and each.node != copy.node for each in self.copies)
-        return f"{self.vmid} {copy.id}" + (f" --node {copy.node}" if is_ambiguous else "")
+        return f"{self.vmid} {copy.id}" + (f" --node {copy.node}" if self._is_ambiguous(copy) else "")
+
+    def clone_command(self, copy: KeptCopy) -> str:
+        """Returns the command that clones a copy. The timeline gives an ambiguous id a suffix of its own."""
+        return f"{self.type.timeline(self.vmid)} --clone {'ID' if self._is_ambiguous(copy) else copy.id}"
+
+    def _is_ambiguous(self, copy: KeptCopy) -> bool:
+        return any(each.id == copy.id and each.node != copy.node for each in self.copies)
 
     def _suspects(self) -> list[str]:
         return sorted({*self.may_run, *self.silent})
@@ -277,13 +283,15 @@ class Survey:
         ``confirmed`` means that the administrator says that the lost nodes are off.
         """
         vmid, owner, label, command = self.vmid, self.owner, self.label, self.type.command
-        clone = f"pvesr clone-copy {self.arguments(copy)} NEWID"
+        clone = self.clone_command(copy)
         if not owner:
-            return f"{label} no longer exists; make a new {self.type.noun} from the copy: {clone}"
+            return f"{label} no longer exists; make a new {self.type.noun} from the replica: {clone}"
         if refusal := self.shared_files(copy):
             return refusal
         if copy.is_foreign and self.type is GuestType.CONTAINER:
-            return f"this copy is of an earlier guest with the id {vmid}; make a new guest from it: {clone}"
+            return (
+                f"this replica is of an earlier guest with the id {vmid}; make a new guest from it: {clone}"
+            )
         if copy.is_foreign:
             return (
                 f"the replica of job {copy.job} is of another {self.type.noun} that had the id {vmid}, or "
@@ -340,7 +348,7 @@ class Survey:
                 f"Node '{copy.node}' has volumes with the names of the {self.type.noun}'s disks, but their "
                 f"age is unknown. To use them, {self.command(copy)}"
             )
-        return "\n".join([*sentences, f"To list all copies, run: {self.type.timeline(self.vmid)}"])
+        return "\n".join([*sentences, f"To list all replicas, run: {self.type.timeline(self.vmid)}"])
 
 
 def _nodes(names: Sequence[str]) -> str:

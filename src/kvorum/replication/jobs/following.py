@@ -158,7 +158,7 @@ class Follower:
             log.line(f"{self._manager.label(job.vmid)} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
         if not (forced or extra) and (renewed := await self._renew(job)) is not None:
-            log.line(f"{self._manager.label(job.vmid)} has not changed, so its restore point is up to date")
+            log.line(f"{self._manager.label(job.vmid)} has not changed, so its replica is up to date")
             self._was_usable[job.id] = True
             return renewed
         job = replace(job, freezes=True) if forced else job
@@ -178,7 +178,7 @@ class Follower:
             if not (count := await self._sender.make_room(job)):
                 raise
             log.warn(
-                f"the run does not fit on node '{job.target}', so restore points have given way ({count})"
+                f"the run does not fit on node '{job.target}', so earlier replicas have given way ({count})"
             )
             return await self.run(job, log, forced=forced, extra=extra)
         self._baselines[job.id] = renewal.Baseline(sent.id, tpm)
@@ -219,7 +219,7 @@ class Follower:
                 if await point_snapshots.expire(self._manager, self._storages, job, times, log):
                     self.gave_way_at[job.vmid] = time.time()
         except KvorumError as error:
-            log.warn(f"an expired restore point stays until the next run: {error}")
+            log.warn(f"an expired replica stays until the next run: {error}")
 
     async def until_announced(self, job: Job, at: float) -> bool:
         """Wait until the cluster knows a restore point. Returns ``False`` after ``ANNOUNCEMENT_S``."""

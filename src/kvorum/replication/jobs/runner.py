@@ -298,7 +298,7 @@ class Runner:
         job = jobs(self._store).get(id)
         if announced and job is not None and not await self._follower.until_announced(job, ended.sync):
             raise KvorumError(
-                f"the restore point is complete, but node '{job.target}' has not told the cluster about it, "
+                f"the replica is complete, but node '{job.target}' has not told the cluster about it, "
                 "so HA can't use it yet; check pvedaemon on that node"
             )
 

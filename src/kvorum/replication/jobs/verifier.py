@@ -213,9 +213,11 @@ class Verifier:
                 elif (other := sync_job(self._store, job.vmid)) is not None:  # a run in sync compares nothing
                     await self._sessions.distrust(other)
                 if copy := await self._sender.call(job, "keep"):
-                    warn(f"the replica's former state stays as the copy '{copy}'; check both nodes' storages")
+                    warn(f"the former replica is kept as '{copy}'; check both nodes' storages")
                 elif job.is_sync:
-                    warn("no new copy was kept; a synchronous job keeps only one from its verifications")
+                    warn(
+                        "no further replica was kept; a synchronous job keeps only one from its verifications"
+                    )
                 if job.is_sync:
                     verification.log.line(HARMLESS_IN_SYNC)
                 await verified.update(self._store, job, is_kept=True)

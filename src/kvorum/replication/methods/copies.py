@@ -79,17 +79,17 @@ class PowerParameters(OnBehalf):
 
 class CopyParameters(CopiesParameters):
     copy_id: str = Field(
-        alias="copy", pattern=COPY_ID, description="The ID of the copy, as 'pvesr copies' lists it."
+        alias="copy", pattern=COPY_ID, description="The ID of the replica, as 'pvesr copies' lists it."
     )
     node: NodeName | None = Field(
-        None, description="The node that has the copy. Needed only if several nodes have a copy with this ID."
+        None, description="The node that has the replica. Needed only if several nodes have this ID."
     )
 
     @field_validator("copy_id", mode="before")
     @classmethod
     def _is_copy(cls, value: object) -> object:
         if not re.fullmatch(COPY_ID, str(value)):
-            raise ValueError(f"'{value}' is not the ID of a copy; 'pvesr copies VMID' lists the IDs")
+            raise ValueError(f"'{value}' is not the ID of a replica; 'pvesr copies VMID' lists the IDs")
         return value
 
 
@@ -97,7 +97,7 @@ class CopyOrJobParameters(CopyParameters):
     copy_id: str = Field(
         alias="copy",
         pattern=_COPY_OR_JOB,
-        description="The ID of the copy, as 'pvesr copies' lists it, or a job's ID for its replica.",
+        description="The ID of the replica, as 'pvesr copies' lists it, or a job's ID for its newest one.",
     )
 
     @field_validator("copy_id", mode="before")
@@ -115,7 +115,7 @@ class RecoverParameters(CopyOrJobParameters):
 
 
 class RecoverHereParameters(RecoverParameters):
-    node: NodeName = Field(description="The node that has the copy. The VM moves there.")
+    node: NodeName = Field(description="The node that has the replica. The VM moves there.")
 
 
 class CloneParameters(CopyParameters):
@@ -128,10 +128,10 @@ class DeleteParameters(CopyOrJobParameters):
     copy_id: str = Field(
         alias="copy",
         pattern=_COPY_OR_JOB,
-        description="The ID of the copy, as 'pvesr copies' lists it. The ID of a former job, such as 100-0, "
-        "deletes all restore points of its replica.",
+        description="The ID of the replica, as 'pvesr copies' lists it. The ID of a former job, such as "
+        "100-0, deletes all of its replicas.",
     )
-    force: Boolean = Field(False, description="Delete the copy even if it may be the VM's last one.")
+    force: Boolean = Field(False, description="Delete the replica even if it may be all that is left.")
 
 
 @method(
@@ -142,8 +142,9 @@ class DeleteParameters(CopyOrJobParameters):
     commands=(Command("pvesr copies", "vmid", fixed={"primary": "1"}),),
 )
 async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
-    """List the copies of a VM's local disks on all nodes, the newest first.
-    These are the replicas with their restore points, the last states, and disks that the VM has left behind.
+    """List the replicas of a VM on all nodes, the newest first. The list has earlier and kept replicas too.
+    A job's newest one has the kind 'replica', an earlier one 'restore-point', and a kept one 'last-state' or
+    'disks'.
     A node that does not answer has a row of the kind 'unknown'.
     """
     return await rows_of(ctx, p.vmid, with_primary=p.primary)
@@ -158,7 +159,7 @@ async def copies(ctx: Context, p: ListParameters) -> list[CopyRow]:
     commands=(Command("pvesr recover", "vmid", "copy"),),
 )
 async def recover(ctx: Context, p: RecoverParameters) -> Work:
-    """Start a VM from one of its copies, on the node that has the copy. All other copies stay.
+    """Start a VM from one of its replicas, on the node that has the replica. All other replicas stay.
     A VM that no longer exists is created again. A running VM is stopped first if its disk has failed.
     """
     check_rights(ctx, Request(Kind.TAKE_OVER, p.vmid, start=p.start))
@@ -176,7 +177,7 @@ async def recover(ctx: Context, p: RecoverParameters) -> Work:
     commands=(Command("pvesr clone-copy", "vmid", "copy", "newid"),),
 )
 async def clone_copy(ctx: Context, p: CloneParameters) -> Work:
-    """Create a new VM from a copy of a VM, on the node that has the copy. The new VM has no network."""
+    """Create a new VM from a replica, on the node that has the replica. The new VM has no network."""
     request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "", start=p.start)
     check_rights(ctx, request)
     _require_here(ctx, await _node_of(ctx, p, "VM.Clone"))
@@ -192,8 +193,8 @@ async def clone_copy(ctx: Context, p: CloneParameters) -> Work:
     commands=(Command("pvesr delete-copy", "vmid", "copy"),),
 )
 async def delete_copy(ctx: Context, p: DeleteParameters) -> Work:
-    """Delete a copy of a VM. The primary and the newest restore point of a job can't be deleted.
-    Anything but a restore point needs the privilege VM.Allocate too, and so does 'force'.
+    """Delete a replica of a VM. The present disks and the newest replica of a job can't be deleted.
+    Anything but a job's earlier replica needs the privilege VM.Allocate too, and so does 'force'.
     """
     _require_here(ctx, await _node_of(ctx, p, "VM.Replicate"))
     deletion = ctx.service(Deletion)
@@ -230,7 +231,7 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         })  # fmt: skip
     if len(nodes) > 1:
         raise ParameterError(
-            {"node": f"the nodes {' and '.join(nodes)} have a copy '{p.copy_id}'; choose one with --node"}
+            {"node": f"the nodes {' and '.join(nodes)} have a replica '{p.copy_id}'; choose one with --node"}
         )
     if not nodes and p.copy_id == DISKS and survey.owner in survey.holdings:
         return survey.owner  # it says why the primary is no choice
@@ -238,8 +239,8 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         unseen = ", ".join(sorted({*survey.offline, *survey.silent}))
         where = f"any node that answers (no answer from {unseen})" if unseen else "any node"
         raise ReplicationError(
-            f"the copy '{p.copy_id}' of {Registry(ctx.store).label(p.vmid)} does not exist on {where}; "
-            f"'{survey.type.timeline(p.vmid)}' lists the copies"
+            f"the replica '{p.copy_id}' of {Registry(ctx.store).label(p.vmid)} does not exist on {where}; "
+            f"'{survey.type.timeline(p.vmid)}' lists the replicas"
         )
     return nodes[0]
 
@@ -326,7 +327,7 @@ async def give_up(ctx: Context, p: HoldingParameters) -> None:
     task=True,
 )
 async def recover_here(ctx: Context, p: RecoverHereParameters) -> Work:
-    """Start a VM from one of its copies on this node. All other copies stay."""
+    """Start a VM from one of its replicas on this node. All other replicas stay."""
     return await _recover(ctx, p)
 
 

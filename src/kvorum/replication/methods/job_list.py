@@ -59,7 +59,7 @@ Rate = Annotated[
 ]
 Points = Annotated[
     int | None,
-    Field(ge=1, le=MAX_POINTS, description="How many restore points the target keeps. Default: 1."),
+    Field(ge=1, le=MAX_POINTS, description="How many replicas the target keeps. Default: 1."),
 ]
 
 
@@ -69,8 +69,8 @@ PrunePoints = Annotated[
         alias="prune-points",
         max_length=256,
         description=(
-            "Which restore points stay, by a backup's rules such as keep-last=3,keep-hourly=24. It replaces "
-            "'points'. When space runs short, the middle points give way."
+            "Which replicas stay, by a backup's rules such as keep-last=3,keep-hourly=24. It replaces "
+            "'points'. When space runs short, the middle ones give way."
         ),
     ),
     AfterValidator(normalized),
@@ -81,7 +81,7 @@ Mode = Annotated[
     Field(
         description=(
             "With 'sync', each write of the running VM also goes to the replica, so a failover loses "
-            "nothing. The schedule then only makes restore points. Only for VMs. Default: async."
+            "nothing. The schedule then only adds earlier replicas. Only for VMs. Default: async."
         )
     ),
 ]
@@ -90,8 +90,7 @@ BootTest = Annotated[
     Field(
         alias="boot-test",
         description=(
-            "When the target tests whether the newest restore point boots, as a calendar event. Default: "
-            "never."
+            "When the target tests whether the newest replica boots, as a calendar event. Default: never."
         ),
     ),
 ]

@@ -347,7 +347,7 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
     may_exist = (replica is not None and replica.at) or target in {*membership.nodes} - {*membership.online}
     if may_exist and (doubt := await ctx.service(Inventory).doubt(vmid)):
         raise KvorumError(
-            f"{doubt}, so the replica of job {id} may be its last copy; see "
+            f"{doubt}, so the replica of job {id} may be all that is left of it; see "
             f"'{Registry(ctx.store).timeline(vmid)}', or remove only the job: pvesr delete {id} --keep 1"
         ).because(ErrorCode.LAST_COPY, vmid=vmid, job=id)
 

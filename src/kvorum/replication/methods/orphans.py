@@ -23,7 +23,7 @@ class RemovedRow(TypedDict):
 
 @method("GET", "/kvorum/orphaned-copies", permission=LoggedIn())
 async def removed_vms(ctx: Context, p: NoParameters) -> list[RemovedRow]:
-    """List the VMs that no longer exist, but still have copies. Needs the privilege VM.Audit on /vms."""
+    """List the VMs that no longer exist, but still have replicas. Needs the privilege VM.Audit on /vms."""
     store = ctx.store
     recorded = {
         vmid for vmid in primary.vmids(store) if (each := primary.stored(store, vmid)) and each.copies

@@ -37,7 +37,7 @@ _ID = r"^[0-9a-f]{16}$"
 class RollbackParameters(Parameters):
     node: NodeName = Field(description="The node that the VM is on.")
     id: JobId
-    point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr copies' lists it.")
+    point: str = Field(pattern=_ID, description="The ID of the replica, as 'pvesr copies' lists it.")
     shutdown: Boolean = Field(False, description=power.SHUTDOWN)
     start: Boolean = Field(False, description="Start the VM afterwards. This needs VM.PowerMgmt.")
     keep: Boolean = Field(True, description="First save the present disks on the target, for a day.")
@@ -53,7 +53,7 @@ class RollbackParameters(Parameters):
     commands=(Command("pvesr rollback", "id", "point"),),
 )
 async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
-    """Roll the disks of a stopped VM back to a restore point."""
+    """Roll the disks of a stopped VM back to a replica of its job."""
     job, who = _job(ctx, p.id), ctx.identity.name
     check_rights(ctx, Request(Kind.ROLLBACK_TO_POINT, job.vmid))
     if p.shutdown or p.start:
@@ -64,7 +64,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
         stack.enter_context(ctx.service(Sender).keeping(job, p.point))
         if p.point not in await _point_ids(ctx, job):
             timeline = manager.registry.timeline(job.vmid)
-            raise ParameterError({"point": f"restore point '{p.point}' does not exist; see '{timeline}'"})
+            raise ParameterError({"point": f"replica '{p.point}' does not exist; see '{timeline}'"})
         kept = stack.pop_all()
 
     async def work(log: TaskLog) -> None:

@@ -43,17 +43,19 @@ class DraftParameters(ReplicaPath):
 
 
 class StateParameters(ReplicaPath):
-    point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The restore point's id.")
-    at: float = Field(description="The restore point's time, in Unix seconds by the source node's clock.")
-    config: str = Field(description="The guest's configuration at the time of the restore point, as text.")
+    point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The replica's id.")
+    at: float = Field(description="The replica's time, in Unix seconds by the source node's clock.")
+    config: str = Field(description="The guest's configuration at the time of the replica, as text.")
 
 
 class CompleteParameters(StateParameters):
     sent: int = Field(0, ge=0, description="How many bytes the source node sent in this run.")
     beside: str = Field(
-        "", max_length=16, description="The id of a restore point that must not expire in this run."
+        "", max_length=16, description="The id of a replica that must not expire in this run."
     )
-    extra: Boolean = Field(False, description="Keep the point only until the next, and let no other expire.")
+    extra: Boolean = Field(
+        False, description="Keep the replica only until the next, and let no other expire."
+    )
 
 
 class RecordParameters(ReplicaPath):
@@ -66,13 +68,13 @@ class LendParameters(RecordParameters):
 
 
 class PointParameters(ReplicaPath):
-    point: str = Field(max_length=16, description="The id of the restore point.")
+    point: str = Field(max_length=16, description="The id of the replica.")
 
 
 class ResumeParameters(PointParameters):
     last: str = Field("", max_length=16, description="The session in which the VM has stopped, if any.")
     source: NodeName
-    epoch: int = Field(ge=0, description="The epoch of the VM's record of copies.")
+    epoch: int = Field(ge=0, description="The epoch of the VM's record of replicas.")
 
 
 class SessionParameters(ReplicaPath):

@@ -173,7 +173,7 @@ async def schedule_now(ctx: Context, p: NodeJob) -> str:
     commands=(Command("pvesr run", "id"),),
 )
 async def run(ctx: Context, p: NodeJob) -> Work:
-    """Run a replication job now, and wait until the cluster knows the new restore point."""
+    """Run a replication job now, and wait until the cluster knows the new replica."""
     _check_right(ctx, job_row(ctx, p.id))
     runner = ctx.service(Runner)
 
@@ -194,7 +194,7 @@ async def run(ctx: Context, p: NodeJob) -> Work:
     commands=(Command("pvesr boot-test", "id"),),
 )
 async def boot_test(ctx: Context, p: NodeJob) -> Work:
-    """Test whether the newest restore point on this node boots. The test VM has no network."""
+    """Test whether the newest replica on this node boots. The test VM has no network."""
     _check_right(ctx, job_row(ctx, p.id))
     await _check_replica(ctx, p.id)
     tests = ctx.service(BootTests)

@@ -116,7 +116,7 @@ class Indexes:
         except OSError as error:
             self.of(vmid)  # the file may have changed
             raise KvorumError(
-                f"can't write the record of the copies of guest {vmid} to '{file.parent}': {error.strerror}"
+                f"can't write the record of the replicas of guest {vmid} to '{file.parent}': {error.strerror}"
             ) from error
         if (stamp := _stamp(file)) is None:
             self._stored.pop(vmid, None)
@@ -193,7 +193,7 @@ class ReplicaClaims(Claimant):
                 name=name, type=self.label, holder=record.job,
                 reason=f"it is a replica of {record.type.label(record.vmid)} (job {record.job})",
                 remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
-                f"replica (pvesr delete-copy {record.vmid} {record.job})",
+                f"replica ({record.type.timeline(record.vmid)} --delete ID)",
             )  # fmt: skip
 
     async def follow_rename(self, old: VolumeId, new: VolumeId) -> None:
@@ -222,12 +222,13 @@ class LastStateClaims(Claimant):
                 yield from self._claims_of(state)
 
     def _claims_of(self, state: LastState) -> Iterator[Claim]:
-        guest = GuestType.of_text(state.config).label(state.vmid)
+        type = GuestType.of_text(state.config)
+        guest = type.label(state.vmid)
         for key, name in (*state.volumes.items(), *state.unchanged_volumes.items()):
             yield Claim(
                 name=name, type=self.label, holder=state.id,
-                reason=f"it has the last state of {key} of {guest} before its failover",
-                remedy=f"delete that copy first (pvesr delete-copy {state.vmid} {state.snapshot})",
+                reason=f"it has the kept replica of {key} of {guest} from before its failover",
+                remedy=f"delete that replica first ({type.timeline(state.vmid)} --delete {state.snapshot})",
             )  # fmt: skip
 
     async def inherit(self, volume: VolumeId) -> None:

@@ -240,9 +240,9 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     def check_run(self, node: str, source: str, epoch: int) -> None:
         """Raise ``Refused`` unless a run that ``source`` has begun in ``epoch`` may write to ``node``."""
         if node == self.primary:
-            raise Refused(f"the VM has its primary disks on node '{node}', so it gets no replica there")
+            raise Refused(f"the VM has its present disks on node '{node}', so it gets no replica there")
         if source != self.primary:
-            raise Refused(f"the VM has its primary disks on node '{self.primary}', not on node '{source}'")
+            raise Refused(f"the VM has its present disks on node '{self.primary}', not on node '{source}'")
         if epoch != self.epoch:
             raise Refused("the VM has begun to move since this run began")
 
@@ -300,7 +300,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
     def dooming(self, node: str, name: str, primary: str) -> Record:
         """Returns the record in which a copy may be removed. The caller has seen the disks on ``primary``."""
         if self._promotes(node, name):
-            raise Refused("the VM is about to use this copy")
+            raise Refused("the VM is about to use this replica")
         if primary != self.primary:
             raise Refused(f"the VM has moved to node '{self.primary}' in the meantime")
         return self.listing(Copy(node, name, Role.DOOMED))
@@ -315,7 +315,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
         record = self
         if self.find(promotion.node, promotion.name).role is Role.DOOMED:
             if promotion.by != promotion.node:
-                raise Refused(f"the VM's copy on node '{promotion.node}' is being deleted")
+                raise Refused(f"the VM's replica on node '{promotion.node}' is being deleted")
             record = self.listing(Copy(promotion.node, promotion.name, Role.KEPT))
         return replace(record, epoch=self.epoch + 1, promotion=promotion)
 

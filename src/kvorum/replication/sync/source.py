@@ -323,7 +323,7 @@ class Sessions(Participant):
 
     @contextlib.asynccontextmanager
     async def _paused(self, guest: RunningGuest, log: TaskLog) -> AsyncIterator[None]:
-        operation = Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY, "restore point")
+        operation = Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY, "replication")
         async with self._manager.gate.hold(operation), Quiesce(self._manager, guest, log) as quiesce:
             await quiesce.pause()
             try:

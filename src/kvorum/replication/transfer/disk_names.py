@@ -59,7 +59,7 @@ class DiskNames:
                 continue  # the guest gets a raw copy instead
             try:
                 if not await self._replicas.release(job, is_urgent=True):
-                    raise ReplicationError("one of its restore points is being read")
+                    raise ReplicationError("one of its replicas is being read")
                 kind, stamp = self._storages.of(volume), point.stamps.get(key)
                 name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)
                 if name != volume:

@@ -86,7 +86,7 @@ class Replicas:
         except Unreadable as error:
             raise ReplicationError(
                 f"replication job {job} can't run until its record on the target is repaired or removed "
-                f"(without the record, the next run makes a full copy): {error}"
+                f"(without the record, the next run copies everything): {error}"
             ) from error
 
     async def current(self, job: str) -> Replica | None:
@@ -330,7 +330,7 @@ class Replicas:
                 gone.add(volume)
         if lost := [point for point in replica.before_loss if point not in replica.points]:
             self._warnings[job].append(
-                f"the replica has lost {len(lost)} of its restore points, because the target's storage had "
+                f"the job has lost {len(lost)} of its replicas, because the target's storage had "
                 "older or other data; this run mends the replica, but check that storage"
             )
         replica = msgspec.structs.replace(replica, volumes=measured, before_loss=())
@@ -347,7 +347,7 @@ class Replicas:
             return stored
         if await self.set_aside(job):
             self._warnings[job].append(
-                f"the target had restore points of another or earlier {stored.type.label(blank.vmid)}; they "
+                f"the target had replicas of another or earlier {stored.type.label(blank.vmid)}; they "
                 f"are kept until you delete them, see '{stored.type.timeline(blank.vmid)}'"
             )
         else:
@@ -415,7 +415,7 @@ class Replicas:
         replica = self.read(job)
         point = core.find_point(replica, id) if replica is not None else None
         if replica is None or point is None:
-            label = f"restore point '{id}'" if id else "restore point"
+            label = f"replica '{id}'" if id else "complete replica"
             raise ReplicationError(f"replication job {job} has no {label}; see the guest's timeline")
         return replica, point
 
@@ -677,7 +677,7 @@ class Replicas:
         Raises ``KvorumError``. A failed call can be repeated.
         """
         if not await self.release(job):
-            raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
+            raise ReplicationError(f"replication job {job}: a replica is being read; try again later")
         replica = await self.current(job)
         if replica is not None:
             for volume, name in ((v, each.snapshot) for each in replica.points for v in each.disks.values()):
@@ -736,7 +736,7 @@ class Replicas:
 def _check_sealed(replica: Replica) -> Replica:
     if replica.session or replica.owed:
         raise ReplicationError(
-            f"the replica of job {replica.job} has newer data than its restore points, and no snapshot could "
+            f"the replica of job {replica.job} has newer data than its last run, and no snapshot could "
             "be taken of it; check the space and the state of its storage"
         )
     return replica

@@ -58,7 +58,7 @@ class Rollback:
         point.
         """
         self.finisher = Finisher(
-            "rollbacks to restore points",
+            "rollbacks to replicas",
             self._unlock_unchanged,
             self._pending,
             asyncio.Event(),
@@ -75,7 +75,7 @@ class Rollback:
         if config.template:
             raise ReplicationError(
                 f"{config.label} is a template and can't be rolled back; make a new {config.type.noun} from "
-                f"the restore point with '{config.type.timeline(vmid)} --clone ID'"
+                f"the replica with '{config.type.timeline(vmid)} --clone ID'"
             )
         if config.lock and not self._has_own_lock(config):
             raise locked(vmid, config.lock)
@@ -97,9 +97,7 @@ class Rollback:
         Without ``saves``, the present disks are lost. That is the way back when they don't fit on the target.
         """
         vmid, gate = job.vmid, self._manager.gate
-        operation = Operation(
-            Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to restore point {id}", who
-        )
+        operation = Operation(Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to replica {id}", who)
         with contextlib.ExitStack() as stack:
             async with gate.hold(operation):
                 config = self.check(vmid)
@@ -108,7 +106,7 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, saves, log)
-        done = f"the disks of {config.label} are rolled back to restore point {id}"
+        done = f"the disks of {config.label} are rolled back to replica {id}"
         log.line(result(f"{done}; to undo that, go back to {saved}" if saved else done))
         # Replicate at once, so that a failover would use the restored disks.
         try:
@@ -132,7 +130,7 @@ class Rollback:
             if saves and maybe_modified:
                 saved = str(await self._sender.call(job, "newest") or "")
             elif saves:
-                log.line("saving the current disks as a restore point")
+                log.line("saving the current disks as a replica")
                 saved = await self._save(job, id, log)
             if not maybe_modified:
                 await self._set_unsaved_marker(vmid, unsaved=False)
@@ -168,8 +166,8 @@ class Rollback:
                 await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
             elif isinstance(error, KvorumError):
                 raise ReplicationError(
-                    f"{config.label} stays locked, because its disks are only partly rolled back to restore "
-                    f"point {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
+                    f"{config.label} stays locked, because its disks are only partly rolled back to "
+                    f"replica {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
                 ) from error
             raise
         return saved
@@ -186,7 +184,7 @@ class Rollback:
             raise ReplicationError(
                 f"{error}; a rollback needs the {self._manager.type_of(job.vmid).noun}'s present disks, so "
                 f"if they are damaged or missing, start the {self._manager.type_of(job.vmid).noun} from the "
-                f"restore point instead: pvesr recover {job.vmid} {id}"
+                f"replica instead: pvesr recover {job.vmid} {id}"
             ) from error
 
     def _is_interrupted(self, vmid: int) -> bool:
@@ -209,7 +207,7 @@ class Rollback:
     async def _pending(self) -> list[Pending]:
         pending = []
         for vmid in self._interrupted():
-            text = f"the rollback of {self._manager.label(vmid)} to a restore point was not completed"
+            text = f"the rollback of {self._manager.label(vmid)} to a replica was not completed"
             if not (is_unchanged := await self._is_unchanged(vmid)):
                 text += ", so its disks may be partly rolled back; run 'pvesr rollback' again"
             pending.append(Pending(text, vmid, automatic=is_unchanged))
@@ -268,7 +266,7 @@ class Rollback:
         """
         disks, nodes = replicated(config, self._storages), {}
         for key in sorted(disks.keys() ^ keys):
-            side = f"the {config.type.noun}" if key in keys else "the restore point"
+            side = f"the {config.type.noun}" if key in keys else "the replica"
             log.warn(f"{key} is omitted, because {side} has no such disk")
         for key in sorted(disks.keys() & keys):
             if disks[key].flag("ro", False):
@@ -276,7 +274,7 @@ class Rollback:
                 del disks[key]
         if not disks.keys() & keys:
             raise ReplicationError(
-                f"{config.label} has none of the disks of this restore point, or only read-only ones"
+                f"{config.label} has none of the disks of this replica, or only read-only ones"
             )
         async with contextlib.AsyncExitStack() as stack:
             for key in disks.keys() & keys:
@@ -302,7 +300,7 @@ class Rollback:
             command = self._manager.type_of(job.vmid).disk_command
             raise ReplicationError(
                 f"{local.key} now has {render_size(current_size)}, but had {render_size(point_size)} in the "
-                "restore point; enlarge it first: "
+                "replica; enlarge it first: "
                 f"'{command} resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
         return await self._sender.differences(job, local, point_size, suspects)

@@ -298,7 +298,7 @@ class SessionHost:
                 try:
                     await server.delete_snapshot([key], point.snapshot)
                 except KvorumError as error:  # ``CopyKeeper`` then does it, out of sync
-                    log.warning("replication job %s: a restore point is removed later: %s", job, error)
+                    log.warning("replication job %s: an earlier replica is removed later: %s", job, error)
         await self.stop(job)
 
     def _serving(self, job: str, session: str) -> _Hosted:
@@ -375,7 +375,7 @@ class SessionHost:
         except KvorumError as error:
             if must_seal and not isinstance(error, SessionLost):
                 raise
-            log.warning("replication job %s: the replica's content became no restore point: %s", job, error)
+            log.warning("replication job %s: the replica's content could not be kept: %s", job, error)
 
     def is_over(self, replica: Replica) -> bool:
         """Returns whether a replica only waits for ``end``."""

@@ -236,12 +236,12 @@ class Sender:
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
                 # The target completes the restore point while this node releases the guest's disks.
-                completing = asyncio.create_task(complete, name=f"restore point {point.id}")
+                completing = asyncio.create_task(complete, name=f"replica {point.id}")
                 stack.callback(completing.cancel)
             await completing
         self._forget_removed_jobs()
         self._last_points[job.id, job.target] = epoch, point.id
-        log.line(detail(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete"))
+        log.line(detail(f"the replica of {time.strftime('%F %T', time.localtime(point.at))} is complete"))
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
 
@@ -547,7 +547,7 @@ def _advising_recovery(job: Job, type: GuestType) -> Iterator[None]:
         yield
     except DiskDamaged as error:
         raise DiskDamaged(
-            f"{error}; '{type.timeline(job.vmid)}' lists the {type.noun}'s copies, and "
+            f"{error}; '{type.timeline(job.vmid)}' lists the {type.noun}'s replicas, and "
             f"'pvesr recover {job.vmid} {job.id}' starts it from its replica"
         ) from error
 

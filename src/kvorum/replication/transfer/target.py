@@ -488,7 +488,7 @@ class Receiver:
             replica, restore_point = await asyncio.to_thread(self.replicas.point, job, point)
             if self.is_earlier(replica):
                 raise ReplicationError(
-                    f"restore point '{point}' is of an earlier {replica.type.noun} with the id {replica.vmid}"
+                    f"replica '{point}' is of an earlier {replica.type.noun} with the id {replica.vmid}"
                 )
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             stack.enter_context(self.replicas.holding(job, restore_point.id))
@@ -728,7 +728,7 @@ class Receiver:
                 await self._after_run(request)
             await self.sessions.settle(job)
         except KvorumError as error:
-            log.info("replication job %s: expired restore points are removed later: %s", job, error)
+            log.info("replication job %s: expired replicas are removed later: %s", job, error)
         finally:
             lock.release()
         await clock.sleep(KEEP_OPEN_S)

@@ -31,7 +31,7 @@ class ReplicaWatch:
         self._due: dict[str, float] = {}
         """When each job's restore points are checked next."""
         sources = [self._replicas.changed.watch, store.on_files(FILE)]
-        self.points = Reconciler("restore points", self._check_points, on=sources)
+        self.points = Reconciler("earlier replicas", self._check_points, on=sources)
         self.volumes = Reconciler("replica volumes", self._watch_volumes, on=sources)
 
     async def _check_points(self) -> float | None:

@@ -101,7 +101,7 @@ class FreeParameters(VolumePath):
     force: Boolean = Field(
         False,
         description=(
-            "Remove a disk although a VM's configuration, a replica or a last state needs it. Only root may "
+            "Remove a disk although a VM's configuration or a replica needs it. Only root may "
             "set this. A disk that is open or has linked clones is never removed."
         ),
     )
@@ -302,7 +302,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
 async def free(ctx: Context, p: FreeParameters) -> Work:
     """Remove a volume and its snapshots from a storage.
     Kvorum refuses this for a protected backup, and for a disk that anything still needs: a VM, a snapshot, a
-    linked clone, a replica, a last state or a task.
+    linked clone, a replica or a task.
     """
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)

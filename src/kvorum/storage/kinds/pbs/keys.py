@@ -97,7 +97,7 @@ class KeyFile(msgspec.Struct, frozen=True, kw_only=True):
             raise ValueError("it is not a key file, which is JSON with the key in 'data'") from None
         if file.kdf is not None:
             raise ValueError(
-                "a passphrase protects the key; remove it from a copy of the file, with "
+                "a passphrase protects the key; remove it in a copy of the file, with "
                 "'proxmox-backup-client key change-passphrase COPY --kdf none'"
             )
         if len(file.data) != KEY_BYTES:
