@@ -229,7 +229,9 @@ class Preparation:
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages, self._manager.store).write(config, key)
-        cpu = processors.argument_on_target(request.cpu, request.processor, starter.facts.processor)
+        cpu = ""
+        if request.online:
+            cpu = processors.argument_on_target(request.cpu, request.processor, starter.facts.processor)
         exact = {*copied_attached(request), *(request.turn.disks if request.turn else ())}
         saving = asyncio.create_task(asyncio.to_thread(session.save))
         try:
@@ -237,7 +239,7 @@ class Preparation:
                 config,
                 machine=request.machine,
                 accel_override=request.accelerator,
-                cpu=cpu if request.online else "",
+                cpu=cpu,
                 incoming=True,
                 only_disks=not request.online,
                 source=request.source,
