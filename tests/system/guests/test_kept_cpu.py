@@ -1,4 +1,4 @@
-"""Tests that a real QEMU keeps its CPU and its accelerator, also if version 0.2 has started it."""
+"""Tests that a real QEMU keeps its CPU and its accelerator, also if its record lacks the CPU."""
 
 from __future__ import annotations
 
@@ -97,7 +97,9 @@ async def test_an_emulated_guest_keeps_its_cpu_on_a_node_with_kvm(world: World) 
 
 
 @pytest.mark.parametrize("cpu_is_unknown", [False, True])
-async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, cpu_is_unknown: bool) -> None:
+async def test_a_guest_whose_record_lacks_the_cpu_keeps_it_or_stays(
+    world: World, cpu_is_unknown: bool
+) -> None:
     await create(world, extra="cpu: kvm64\n")
     manager = world.nodes["n1"].manager
     config, path = manager.registry.config(100), manager.starter.files.path(100, "json")
@@ -110,6 +112,10 @@ async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, c
     manager.adopt(guest)
     if cpu_is_unknown:
         guest.record = msgspec.structs.replace(guest.record, cpu="")
+        with pytest.raises(MigrationFailed, match="exact CPU is unknown"):
+            await world.migration().run()
+        assert manager.registry.exists(100) and await guest.refresh() == "running"
+        return
     await world.migration().run()
     await assert_at_target(world)
     assert hardware(world.nodes["n2"].manager.require_running(100)) == ("tcg", "kvm64")

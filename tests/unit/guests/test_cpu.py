@@ -91,7 +91,7 @@ def test_the_area_for_dimms_leaves_room_for_pci_devices(bits: int) -> None:
 
 
 @pytest.mark.parametrize("argument", ["qemu64", "max,host-phys-bits=on", "host", "host,phys-bits=39"])
-def test_a_guest_of_version_0_2_keeps_its_slots(argument: str) -> None:
+def test_a_guest_whose_argument_limits_no_address_bits_keeps_its_slots(argument: str) -> None:
     assert (
         memory.memory(config(HOTPLUG + "memory: 1024"), argument)[1] == "size=1024M,slots=160,maxmem=508928M"
     )
