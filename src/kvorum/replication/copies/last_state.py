@@ -603,9 +603,9 @@ class LastStates(Keeper):
             )
             if gone >= {*volumes}:
                 why = (
-                    f"a kept replica of {GuestType.of_text(state.config).label(state.vmid)} is gone; "
-                    f"to delete its record, run: pvesr delete-copy {state.vmid} {state.snapshot} --node "
-                    f"{self._manager.store.node}"
+                    f"a kept replica of {GuestType.of_text(state.config).label(state.vmid)} no longer "
+                    f"exists; to delete its record, run: pvesr delete-copy {state.vmid} {state.snapshot} "
+                    f"--node {self._manager.store.node}"
                 )
             leftovers += [
                 Leftover(kind="last-state", vmid=state.vmid, volume=each, why=why) for each in volumes
