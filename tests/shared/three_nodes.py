@@ -82,6 +82,7 @@ from kvorum.vm.machine.commandline import NodeFacts
 
 log = logging.getLogger(__name__)
 S = TypeVar("S")
+C = TypeVar("C", bound="ThreeNodes")
 Parameters = Mapping[str, object] | None
 NAMES = ("n1", "n2", "n3")
 DEADLINE_S = 90.0
@@ -590,7 +591,9 @@ async def _end_leftovers(earlier: set[asyncio.Task[Any]]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def running_cluster(root: Path, facts: NodeFacts | None = None) -> AsyncIterator[ThreeNodes]:
+async def running_cluster(
+    root: Path, facts: NodeFacts | None = None, create: Callable[[Path, NodeFacts], C] = ThreeNodes
+) -> AsyncIterator[C]:
     """Yields a cluster in the folder ``root``, whose path must be short enough for sockets.
 
     Without ``facts``, it uses the nodes' QEMU if the lab has that.
@@ -599,7 +602,7 @@ async def running_cluster(root: Path, facts: NodeFacts | None = None) -> AsyncIt
     async with contextlib.AsyncExitStack() as stack:
         if facts is None:
             node_qemu.prefer(stack.enter_context(pytest.MonkeyPatch.context()), root)
-        cluster = ThreeNodes(root, facts or await qemu_facts())
+        cluster = create(root, facts or await qemu_facts())
         patch = cluster.patch
         stack.callback(patch.undo)
         stack.push_async_callback(_end_leftovers, asyncio.all_tasks())
