@@ -14,7 +14,7 @@ from pathlib import Path
 import pyotp
 import pytest
 from released import archive
-from released.opened import RELEASES, Upgraded, stored, upgraded
+from released.opened import RELEASES, Upgraded, stored, unpack, upgraded
 from three_nodes import until
 
 from kvorum.access import Authentication, Credentials
@@ -24,16 +24,17 @@ from kvorum.settings import keys
 pytestmark = pytest.mark.parametrize("release", RELEASES)
 
 
-async def test_the_store_opens_with_all_files_and_their_history(release: str, tmp_path: Path) -> None:
-    manifest, _ = archive.unpack(release, tmp_path)
+async def test_the_store_opens_with_all_files_and_their_history(
+    release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    manifest, _ = unpack(release, tmp_path, monkeypatch)
     async with stored(tmp_path) as store:
         assert {file.path: archive.checksum(file.data) for file in store._tree.files()} == manifest["files"]
         revisions = [
             await store.revision("user.cfg", each.number) for each in await store.history("user.cfg")
         ]
-        assert [[each.number, each.who, archive.checksum(each.before)] for each in revisions] == manifest[
-            "history"
-        ]
+        history = [[each.number, each.who, archive.checksum(each.before)] for each in revisions]
+        assert history == manifest["history"]
         await store.write("notes.txt", "writable")
 
 

@@ -60,6 +60,13 @@ class _Clock:
 _CLOCK = _Clock()
 
 
+def unpack(release: str, root: Path, patch: pytest.MonkeyPatch) -> tuple[dict[str, Any], dict[bytes, bytes]]:
+    """Like ``archive.unpack``, and turns the clock back to a minute after the recording."""
+    manifest, moved = archive.unpack(release, root)
+    _CLOCK.turn_back(patch, manifest["time"] + 60)
+    return manifest, moved
+
+
 @contextlib.asynccontextmanager
 async def stored(root: Path) -> AsyncIterator[StoreClient]:
     """Runs today's store on the database and the journal of an unpacked archive."""
@@ -77,13 +84,12 @@ class Upgraded(ThreeNodes):
 
     def __init__(self, release: str, root: Path, facts: NodeFacts) -> None:
         super().__init__(root, facts)
-        self.manifest, self._moved = archive.unpack(release, root)
+        self.manifest, self._moved = unpack(release, root, self.patch)
         self.mails = root / "mails"
         self._new_ids = itertools.count(900)
         self.servers = contextlib.ExitStack()
 
     async def start(self) -> None:
-        _CLOCK.turn_back(self.patch, self.manifest["time"] + 60)
         self._serve_backups()
         network = self.store.membership.address_of("n1").rpartition(".")[0]
         self._moved[f": {self.manifest['network']}.".encode()] = f": {network}.".encode()

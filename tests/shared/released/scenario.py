@@ -149,8 +149,10 @@ class Recording:
         await self.io(vmid, "scsi0", f"write -s {sector} 0 512")
         await self.monitor(vmid, "system_reset")
         async with asyncio.timeout(120):
-            while mark[::-1].hex() not in await self.monitor(vmid, archive.SHOW_MARK):
+            # The mark alone could be from the boot before the reset. The BIOS would then still clear it.
+            while "EIP=00007c01" not in await self.monitor(vmid, "info registers"):
                 await asyncio.sleep(0.2)
+        assert mark[::-1].hex() in await self.monitor(vmid, archive.SHOW_MARK)
         await self.io(vmid, "scsi0", "write -P 0 0 512")
         return mark[::-1].hex()
 

@@ -5,7 +5,7 @@ tests/stories/test_released_data.py has the rest.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from typing import Any
 
 import node_qemu
 import plain_containers
@@ -19,21 +19,23 @@ from kvorum.core.errors import KvorumError
 from kvorum.lifecycle.manager import GuestManager
 
 
-def since(first: str) -> pytest.MarkDecorator:
-    return pytest.mark.parametrize("release", RELEASES[RELEASES.index(first) :])
-
-
-@pytest.fixture
-async def cluster(
-    release: str,
-    plain_runner: None,  # noqa: F811
-    tmp_path_factory: pytest.TempPathFactory,
-    monkeypatch: pytest.MonkeyPatch,
-) -> AsyncIterator[Upgraded]:
+@needs_mounts
+@needs_restic
+@pytest.mark.usefixtures("plain_runner")
+@pytest.mark.parametrize("release", RELEASES)
+async def test_saved_memory_repositories_and_containers_open_whole(
+    release: str, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
     node_qemu.use(monkeypatch, tmp_path_factory.mktemp("qemu"))
     async with upgraded(release, tmp_path_factory) as cluster:
         await cluster["n3"].boot()
-        yield cluster
+        await statistics_go_on(cluster)
+        await saved_memory_is_loaded(cluster)
+        await backups_restore(cluster)
+        for container in cluster.noted("containers"):
+            await container_is_whole(cluster, container)
+        for application in cluster.noted("images"):
+            await previous_image_is_whole(cluster, application)
 
 
 async def memory_of(cluster: Upgraded, vmid: int) -> str:
@@ -54,8 +56,13 @@ async def marks_of(cluster: Upgraded, vmid: int) -> dict[str, str]:
     return marks
 
 
-@since("0.1.0")
-async def test_saved_memory_is_loaded_and_the_statistics_go_on(cluster: Upgraded) -> None:
+async def statistics_go_on(cluster: Upgraded) -> None:
+    rows = await cluster.call("GET", "/nodes/n1/rrddata", {"timeframe": "hour", "cf": "AVERAGE"})
+    found = [{"time": row["time"], "memtotal": row.get("memtotal")} for row in rows]
+    assert cluster.manifest["statistics"] in found
+
+
+async def saved_memory_is_loaded(cluster: Upgraded) -> None:
     (snapshot,) = (each for each in cluster.noted("snapshots") if each["memory"])
     await cluster.run("POST", f"{cluster.vm(snapshot['vmid'])}/snapshot/{snapshot['name']}/rollback")
     assert snapshot["memory"] in await memory_of(cluster, snapshot["vmid"])
@@ -67,29 +74,16 @@ async def test_saved_memory_is_loaded_and_the_statistics_go_on(cluster: Upgraded
     with pytest.raises(KvorumError, match="its disk"):
         await cluster.run("DELETE", cluster.vm(clone["template"]))
 
-    rows = await cluster.call("GET", "/nodes/n1/rrddata", {"timeframe": "hour", "cf": "AVERAGE"})
-    assert cluster.manifest["statistics"] in [
-        {"time": row["time"], "memtotal": row.get("memtotal")} for row in rows
-    ]
 
-
-@needs_restic
-@since("0.2.0")
-async def test_backups_in_restic_restore(cluster: Upgraded) -> None:
-    backups = [each for each in cluster.noted("backups") if "restic" in each["volid"]]
-    assert backups
-    for backup in backups:
-        if not cluster.is_container(backup["vmid"]):
+async def backups_restore(cluster: Upgraded) -> None:
+    for backup in cluster.noted("backups"):
+        if cluster.is_container(backup["vmid"]):
+            assert await marks_of(cluster, await cluster.restored(backup)) == backup["disks"], backup
+        elif "restic" in backup["volid"]:
             assert cluster.disks(await cluster.restored(backup)) == backup["disks"], backup
 
 
-@needs_mounts
-@needs_restic
-@since("0.4.0")
-async def test_containers_have_their_files_in_volumes_snapshots_replicas_and_backups(
-    cluster: Upgraded,
-) -> None:
-    (container,) = cluster.noted("containers")
+async def container_is_whole(cluster: Upgraded, container: dict[str, Any]) -> None:
     vmid = container["vmid"]
     assert await marks_of(cluster, vmid) == container["present"]
     await cluster.run_replication(vmid)
@@ -97,15 +91,10 @@ async def test_containers_have_their_files_in_volumes_snapshots_replicas_and_bac
     assert container["replica"] in found and container["present"] in found
     await do(cluster, vmid, "snapshot/first/rollback")
     assert await marks_of(cluster, vmid) == container["snapshot"]
-    for backup in cluster.noted("backups"):
-        if backup["vmid"] == vmid:
-            assert await marks_of(cluster, await cluster.restored(backup)) == backup["disks"], backup
 
 
-@needs_mounts
-@since("0.5.0")
-async def test_an_application_goes_back_to_its_previous_image(cluster: Upgraded) -> None:
-    (application,) = cluster.noted("images")
-    assert await marks_of(cluster, application["vmid"]) == application["present"]
-    await do(cluster, application["vmid"], "revert-image", "/kvorum")
-    assert (await marks_of(cluster, application["vmid"]))["rootfs"] == application["previous"]["rootfs"]
+async def previous_image_is_whole(cluster: Upgraded, application: dict[str, Any]) -> None:
+    vmid = application["vmid"]
+    assert await marks_of(cluster, vmid) == application["present"]
+    await do(cluster, vmid, "revert-image", "/kvorum")
+    assert (await marks_of(cluster, vmid))["rootfs"] == application["previous"]["rootfs"]

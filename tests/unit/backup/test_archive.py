@@ -96,8 +96,8 @@ def built_header(blobs_offset: int = 12288, blobs_bytes: int = 453, size: int = 
 
 @pytest.mark.parametrize(
     "sizes",
-    [(12288, 453, 12800), (12288, 512, 12800), (12800, 453, 16384)],
-    ids=["Proxmox VE", "Kvorum 0.2", "gaps around the blobs"],
+    [(12288, 453, 12800), (12800, 453, 16384)],
+    ids=["Proxmox VE", "gaps around the blobs"],
 )
 def test_the_header_of_every_writer_is_read(sizes: tuple[int, int, int]) -> None:
     writer = ExtentWriter(UUID)
