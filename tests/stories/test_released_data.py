@@ -45,6 +45,7 @@ async def test_the_cluster_goes_on_with_all_its_data(
     async with upgraded(release, tmp_path_factory) as cluster:
         await pending_failovers_finish(cluster)
         await cluster["n3"].boot()
+        await ha_starts_its_guests(cluster)
         await settings_are_read(cluster)
         await logins_work(cluster)
         await logs_are_kept(cluster)
@@ -61,6 +62,11 @@ async def pending_failovers_finish(cluster: Upgraded) -> None:
     for failover in cluster.noted("failovers"):
         await until(lambda: cluster.runs_on(failover["vmid"]) == failover["target"])  # noqa: B023
         assert cluster.disks(failover["vmid"]) == failover["disks"], failover
+
+
+async def ha_starts_its_guests(cluster: Upgraded) -> None:
+    for row in await cluster.call("GET", "/cluster/ha/resources"):
+        await until(partial(cluster.runs_on, int(row["sid"].partition(":")[2])))
 
 
 async def settings_are_read(cluster: Upgraded) -> None:
