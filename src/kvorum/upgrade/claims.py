@@ -11,13 +11,12 @@ from kvorum.store import Store
 from kvorum.upgrade import failovers, state_files
 
 
-class OldFileClaims(Claimant):
-    """The claims of the failovers that wait for quorum, and of the records that could not be migrated."""
+class OldRecordClaims(Claimant):
+    """The claims of this node's records that could not be migrated."""
 
     label = "last-state"
 
-    def __init__(self, store: Store, state: Path) -> None:
-        self._store = store
+    def __init__(self, state: Path) -> None:
         self._state = state
 
     async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
@@ -26,12 +25,25 @@ class OldFileClaims(Claimant):
     def remembered(self) -> Iterator[Claim]:
         for path in state_files.old_files(self._state):
             yield from claims_of_damaged(path, self.label)
-        for file in failovers.journals(self._store):
-            for name in names_in(file.text):
-                yield Claim(
-                    name=name,
-                    type=self.label,
-                    holder=file.path,
-                    reason=f"the failover in '/etc/pve/{file.path}' names it",
-                    remedy="wait until the node has quorum",
-                )
+
+
+class JournalClaims(Claimant):
+    """The claims of the journals of failovers that wait for their migration, or that can't be read."""
+
+    label = "failover"
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        return [
+            Claim(
+                name=name,
+                type=self.label,
+                holder=file.path,
+                reason=f"the failover in '/etc/pve/{file.path}' names it",
+                remedy="if that file stays although the node has quorum, repair or remove it",
+            )
+            for file in failovers.journals(self._store)
+            for name in names_in(file.text)
+        ]

@@ -46,8 +46,8 @@ def journals(store: Store) -> list[File]:
 
 
 def changes(store: Store) -> Iterator[Callable[[Edit], None]]:
-    """Yields a change for each guest that has a journal or traces."""
-    vmids = {int(file.path.rpartition("/")[2]) for file in journals(store)}
+    """Yields a change for each guest that has a journal or traces. A damaged journal stays."""
+    vmids = {int(file.path.rpartition("/")[2]) for file in journals(store) if _failovers(file)}
     vmids |= {vmid for vmid in _vmids(store, disk_ids.FOLDER) if _traces(store.read(disk_ids.path(vmid)))}
     for vmid in sorted(vmids):
         yield partial(_migrate, vmid=vmid)
@@ -78,7 +78,7 @@ def _migrate(edit: Edit, vmid: int) -> None:
     failovers = _failovers(edit.original(journal))
     ids = edit.original(disk_ids.path(vmid))
     traces = _traces(ids)
-    if not (edit.exists(journal) or traces):
+    if not (failovers or traces):
         return  # another node was faster
 
     edit.original(primary.path(vmid))
@@ -86,7 +86,8 @@ def _migrate(edit: Edit, vmid: int) -> None:
     if record is not None:
         primary.write(edit, vmid, replace(record, failovers=(*failovers, *record.failovers)))
 
-    edit.delete(journal)
+    if failovers:
+        edit.delete(journal)
     if traces:
         disk_ids.write(edit, vmid, disk_ids.parse(ids) or {})
 

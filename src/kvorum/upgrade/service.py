@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import cast
 
 from kvorum.core import reconciler
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.storage.claims import Claimant
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import node_versions
 from kvorum.upgrade import state_files
-from kvorum.upgrade.claims import OldFileClaims
+from kvorum.upgrade.claims import JournalClaims, OldRecordClaims
 from kvorum.upgrade.held_store import HeldStore
 from kvorum.upgrade.steps import NODE_STEPS, STORE_STEPS
+
+log = logging.getLogger(__name__)
 
 
 class Upgrade:
@@ -28,10 +31,10 @@ class Upgrade:
         self._held = HeldStore(store) if any(self._changes()) else None
         self.store = store if self._held is None else cast(Store, self._held)
         """The store for all other services. It has no quorum while it has old forms from the start."""
-        self.claimants: list[Claimant] = []
+        self.claimants: list[Claimant] = [JournalClaims(store)]
         """Protects the volumes that only old files name."""
-        if self._held is not None or state_files.old_files(state):
-            self.claimants.append(OldFileClaims(store, state))
+        if state_files.old_files(state):
+            self.claimants.append(OldRecordClaims(state))
 
     @classmethod
     def begin(cls, store: Store, state: Path) -> Upgrade:
@@ -51,9 +54,19 @@ class Upgrade:
         return cls(store, state)
 
     async def migrate_store(self) -> None:
-        """Take the store's steps that are due. Raises like ``Store.transact``."""
+        """Take the store's steps that are due. Raises ``KvorumError`` if the store takes no change now.
+
+        A change that fails for another reason is left out, so that one file can't keep all guests down.
+        """
         for change in self._changes():
-            await edit_files(self._store, change, who="root@pam")
+            try:
+                await edit_files(self._store, change, who="root@pam")
+            except (NoQuorum, OutcomeUnknown, Conflict):
+                raise
+            except Exception:
+                log.exception(
+                    "a file of an earlier release can't be migrated, and stays as it is: %r", change
+                )
         if self._held is not None:
             self._held.release()
 

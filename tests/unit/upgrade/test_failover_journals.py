@@ -90,12 +90,20 @@ async def test_a_journal_comes_before_the_failovers_that_the_record_has(tmp_path
     assert [each.source for each in failover.of(store, 100)] == ["n3", "n1"]
 
 
-@pytest.mark.parametrize("data", [b"", b"{", b"[]", b"{}", b'{"job": "\xe4"}'])
-async def test_a_damaged_journal_has_no_failover(data, tmp_path):
+@pytest.mark.parametrize(
+    "text",
+    [json.dumps(JOURNAL)[:-1], json.dumps(JOURNAL | {"earlier": 7}), json.dumps(JOURNAL | {"at": 1e18})],
+    ids=["cut off", "wrong type", "impossible time"],
+)
+async def test_a_damaged_journal_stays_keeps_its_disks_and_holds_nothing_up(text, tmp_path):
     store = await store_with("n2", "n2", "n1")
-    await store.write("ha/failover/100", data)
-    await migrate(store, tmp_path)
-    assert primary.node_of(store, 100) == "n2" and not failover.of(store, 100)
+    await store.write("ha/failover/100", text)
+    await store.write("ha/failover/101", json.dumps(JOURNAL | {"vmid": 101}))
+    upgrade = Upgrade(store, tmp_path)
+    async with upgrade.running():
+        assert upgrade.store.membership.quorate and failover.of(store, 101)
+    assert store.read("ha/failover/100").text == text and primary.node_of(store, 100) == "n2"
+    assert DISK in {claim.name for each in upgrade.claimants for claim in await each.claims(())}
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from memory_store import MemoryStore
 from msgspec.structs import replace
 
 import kvorum
-from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.features import TODAYS_FORMS, own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
@@ -57,7 +57,7 @@ async def test_with_nothing_to_migrate_the_daemon_gets_the_store_itself_and_writ
     before = store.version
     upgrade = Upgrade.begin(store, tmp_path)
     async with upgrade.running():
-        assert upgrade.store is store and not upgrade.claimants
+        assert upgrade.store is store
     assert store.version == before and not list(tmp_path.iterdir())
 
 
@@ -100,7 +100,7 @@ async def test_a_write_that_fails_is_repeated_and_does_not_stop_the_start(store,
     await store.write("ha/failover/100", json.dumps(JOURNAL))
     upgrade = Upgrade.begin(store, tmp_path)
     transact = store.transact
-    failures = [KvorumError("the store is full")] * 3
+    failures = [OutcomeUnknown("the store does not answer")] * 3
 
     async def failing(*arguments, **options):
         if failures:
@@ -127,9 +127,11 @@ async def test_the_old_disks_of_a_failover_are_protected_before_and_after_the_mi
     assert image.exists()
 
 
-async def test_a_journal_that_another_node_writes_later_is_taken_in(store, tmp_path):
-    async with Upgrade.begin(store, tmp_path).running():
+async def test_a_journal_that_another_node_writes_later_protects_its_disks_and_is_taken_in(store, tmp_path):
+    upgrade = Upgrade.begin(store, tmp_path)
+    async with upgrade.running():
         await store.write("ha/failover/100", json.dumps(JOURNAL))
+        assert [claim.name for each in upgrade.claimants for claim in await each.claims(())] == [DISK]
         await until(lambda: failover.read(store, 100), every_s=0.01)
 
 
