@@ -172,6 +172,8 @@ class Caller:
         )
         fields = route.method.parameters.model_fields if pairs else {}  # a forwarded method is not loaded
         declared = {field.alias or name for name, field in fields.items()}
+        for field in fields.values():
+            declared.update(getattr(field.validation_alias, "choices", ()))  # further names of a parameter
         parameters = {name: text for name, text in pairs if name in declared and name not in match.values}
         self._auditor.note(identity or NOBODY, route.verb, path, parameters, status, outcome)
 
