@@ -31,7 +31,7 @@ MESSAGES: Mapping[str, str] = {
     "pvesr remove-replica": "Use 'pvesr delete-copy VMID JOB'.",
     "pvesr replicas": "Use 'pvesr copies VMID'.",
     "pvesr set-state": _INTERNAL_COMMAND,
-    "pvesr take-over": "Use 'pvesr recover VMID JOB'.",
+    "pvesr take-over": "Use 'pvesr recover VMID JOB', which also starts the guest unless you add --start 0.",
     "pvesubscription delete": _SUBSCRIPTION,
     "pvesubscription set": _SUBSCRIPTION,
     "pvesubscription set-offline-key": _SUBSCRIPTION,

@@ -16,12 +16,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import kvorum
 from kvorum.cluster.quorum import Device, Explanation, Rules, Shape, StoreAccess, Voter, explain
 from kvorum.cluster.quorum.explanation import no_quorum
 from kvorum.cluster.votes.exclusion import manual_edit_advice, missing_address, removal
 from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import NodeVersion, NodeVersions, parse_version_file, version_file_path
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions, parse_version_file, version_file_path
 from kvorum.core.paths import Paths, node_paths
 from kvorum.corosync import Cfg, Cmap, CorosyncGone, CorosyncNotFound, Flag, Quorum, RingId, Votequorum
 from kvorum.corosync.cmap import Value
@@ -220,6 +221,9 @@ def read_store_status(
         cluster = json.loads(members)["cluster"]
         access = StoreAccess(bool(cluster["quorate"]), str(cluster.get("reason", "")))
         warnings = [str(warning) for warning in cluster.get("warnings", [])]
+        # Without quorum, an upgraded node can't record its new version.
+        own = NodeVersion(json.loads(members).get("nodename", ""), True, Advertised(kvorum.__version__))
+        versions = NodeVersions([own if each.node == own.node else each for each in versions.nodes])
         if difference := versions.version_mismatch_message():
             warnings.append(difference)
         return access, ha, dict(cluster.get("refused", {})), warnings

@@ -55,6 +55,7 @@ The value names its snapshot, so a key that was copied into another snapshot has
 """
 UNDO_S = 24 * 3600
 """How long the state from before going back is kept."""
+_STORED_WORDS = "Restore point"
 POINT_PREFIX = "replica-"
 """The beginning of the name of a restore point's snapshot. The point's id follows."""
 _SCOPE = "snapscope"
@@ -250,7 +251,7 @@ def is_restore_point(snapshot: Snapshot) -> bool:
 
 def point_note(job: str, *, expires: bool) -> str:
     """Returns the note of a restore point. Stored snapshots are recognized by it, so never change it."""
-    note = f"Restore point of replication job {job}"
+    note = f"{_STORED_WORDS} of replication job {job}"
     return f"{note}. It expires, unless you change this note." if expires else note
 
 
@@ -291,6 +292,8 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
     result: list[Row] = []
     for entry in sorted(snapshots(config).values(), key=lambda s: (s.taken_at, s.name)):
         row: Row = {"name": entry.name, "description": entry.description, "vmstate": entry.memory is not None}
+        if is_restore_point(entry):
+            row["description"] = entry.description.replace(_STORED_WORDS, "Earlier replica")
         if "snaptime" in entry.settings:
             row["snaptime"] = entry.taken_at
         for key in ("parent", "snapstate"):

@@ -336,3 +336,18 @@ async def test_points_outlast_a_power_cut_before_the_clean_up_after_a_move(three
     await cluster["n2"].boot()
     await cluster.run_replication(100)
     assert await cloned(cluster, point) == 8
+
+
+async def test_an_earlier_replica_in_the_guests_disks_is_called_so_and_leads_to_the_timeline(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"points": 3})
+    for byte in (1, 2):
+        await cluster.write(100, byte)
+        await cluster.run_replication(100)
+    await migrate(cluster, "n2")
+    row, *_ = await cluster.call("GET", f"{cluster.vm(100)}/snapshot")
+    assert row["description"].startswith("Earlier replica of replication job 100-0")
+    with pytest.raises(KvorumError, match="lies in the disks of VM 100 itself; use 'qm timeline 100'"):
+        await cloned(cluster, row["name"].removeprefix("replica-"))

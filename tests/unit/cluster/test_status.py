@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum import __version__
 from kvorum.cluster.quorum import Device, Shape, StoreAccess, Voter
 from kvorum.cluster.status import (
     ClusterView,
@@ -145,3 +146,11 @@ def test_different_versions_of_the_nodes_are_reported(tmp_path: Path) -> None:
         "A link is down.",
         "The nodes have different versions of Kvorum: n1 has 0.7.0, n2 has 0.6.0. Upgrade n2 to 0.7.0.",
     ]
+
+
+def test_an_upgraded_node_knows_its_version_before_it_can_record_it(tmp_path: Path) -> None:
+    (tmp_path / ".members").write_text(json.dumps({"nodename": "n2", "cluster": {"quorate": 0}}))
+    for node, version in (("n1", __version__), ("n2", "0.6.0")):
+        (tmp_path / "nodes" / node).mkdir(parents=True)
+        (tmp_path / "nodes" / node / "version.json").write_text(render_version_file(Advertised(version, ())))
+    assert read_store_status(tmp_path)[3] == []

@@ -26,7 +26,7 @@ DICTIONARIES = [file for file in (ROOT / "ui/src/i18n").glob("*.ts") if not file
 REFERENCE = [ROOT / "src/kvorum/interface/openapi.json", ROOT / "src/kvorum/cli/commands.json"]
 """These have the docstrings that users read."""
 SOURCES = sorted((ROOT / "src/kvorum").rglob("*.py"))
-_STORED = point_note("", expires=False)
+_STORED = point_note("", expires=False).partition(" of ")[0]
 """Earlier replicas in a guest's disks are recognized by this note."""
 _SEAM = re.compile(r'"\s+f?"')
 

@@ -19,6 +19,7 @@ from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_n
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
+from kvorum.guests.snapshot_tree import POINT_PREFIX
 from kvorum.interface import (
     AnyOf,
     Boolean,
@@ -235,6 +236,12 @@ async def _node_of(ctx: Context, p: CopyParameters, privilege: str) -> str:
         )
     if not nodes and p.copy_id == DISKS and survey.owner in survey.holdings:
         return survey.owner  # it says why the primary is no choice
+    file = None if nodes else Registry(ctx.store).find_file(p.vmid)
+    if file is not None and f"[{POINT_PREFIX}{p.copy_id}]" in file.text:
+        raise ReplicationError(
+            f"the replica '{p.copy_id}' lies in the disks of {Registry(ctx.store).label(p.vmid)} itself; "
+            f"use '{survey.type.timeline(p.vmid)}' with --clone, --delete or --go-back"
+        )
     if not nodes:
         unseen = ", ".join(sorted({*survey.offline, *survey.silent}))
         where = f"any node that answers (no answer from {unseen})" if unseen else "any node"
