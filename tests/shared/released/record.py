@@ -13,6 +13,7 @@ import json
 import lzma
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -69,6 +70,7 @@ def record(release: str, folder: str) -> None:
             "acme.sh": str(providers.FOLDER),
             "path with QEMU": with_qemu,
         }
+        shutil.copy(archive.FOLDER.parent / "tpm_secret.py", WORK / "release/tests/shared")
         environment = {
             "PATH": os.environ["PATH"],
             "HOME": str(WORK),

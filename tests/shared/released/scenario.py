@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import importlib
 import json
 import logging
@@ -21,6 +22,7 @@ import traceback
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import archive
@@ -28,6 +30,7 @@ import guests_world
 import msgspec
 import pyotp
 import pytest
+import tpm_secret
 from archive import ROOT
 
 import kvorum
@@ -115,7 +118,9 @@ class Recording:
     def images(self, vmid: int) -> dict[str, Path]:
         text = self.cluster.store.read(self.config_path(vmid)).text.partition("\n[")[0]
         folders = {"local": ROOT / self.node_of(vmid) / "state/vz", "shared": ROOT / "shared"}
-        disks = re.findall(r"(?m)^(scsi\d|rootfs|mp\d): (\w+):(?:\S*/)?(\d+/[^,\s]+)", text)
+        disks = re.findall(
+            r"(?m)^(scsi\d|efidisk0|tpmstate0|rootfs|mp\d): (\w+):(?:\S*/)?(\d+/[^,\s]+)", text
+        )
         return {key: folders[storage] / "images" / name for key, storage, name in disks}
 
     def state(self, vmid: int) -> dict[str, str]:
@@ -212,7 +217,7 @@ async def keys(r: Recording) -> None:
     for node in r.cluster.nodes.values():
         ensure = find("ensure_node_files", "cluster.keys.node_files", "cluster.node_files")
         await ensure(node.store, node.paths)
-    await r.call("POST", "/kvorum/cluster/tokens", {"minutes": 60})
+    r.manifest["join token"] = (await r.call("POST", "/kvorum/cluster/tokens", {"minutes": 60}))["token"]
     (row,) = await r.call("GET", "/kvorum/cluster/tokens")
     await r.note("/kvorum/cluster/tokens", {"id": row["id"], "state": "open"})
 
@@ -271,6 +276,88 @@ async def template_and_hibernated_clone(r: Recording) -> None:
     r.manifest["hibernated"].append({"vmid": 102, "template": 101, "memory": mark})
 
 
+@since(0, 1)
+async def efi_disk_and_tpm(r: Recording) -> None:
+    """The test sets the bytes, because the firmware would boot for minutes without KVM."""
+    disks = {"efidisk0": "local:1,efitype=4m,format=raw", "tpmstate0": "local:1,version=v2.0"}
+    vm = {"vmid": 113, "memory": 32, "vga": "none", "kvm": 0, "machine": "q35", "bios": "ovmf", "freeze": 1}
+    await r.run("POST", "/nodes/n2/qemu", vm | disks)
+    for key, offset, data in (
+        ("efidisk0", 64 << 10, NOTES.encode()),
+        ("tpmstate0", 0, tpm_secret.state_with_secret(ROOT.parent / "tpm")),
+    ):
+        with r.images(113)[key].open("r+b") as file:
+            file.seek(offset)
+            file.write(data)
+    await r.do(113, "status/start")
+    await r.do(113, "status/stop")
+    assert tpm_secret.secret_at(r.images(113)["tpmstate0"], ROOT.parent) == tpm_secret.SECRET
+    r.manifest["firmware"].append({"vmid": 113, "variables": r.state(113)["efidisk0"]})
+
+
+@since(0, 3)
+async def interrupted_import(r: Recording) -> None:
+    from sample_vmware import MIB, descriptor, vmx_text
+
+    transfer = find(
+        "Transfer", *(f"{each}.vmware.transfer" for each in ("vm", "guests.vm", "storage.imports"))
+    )
+    r.patch.setattr(sys.modules[transfer.__module__], "FIRST_PART_BYTES", MIB)
+    run = transfer.run
+    hangs = asyncio.Event()
+
+    async def hang_after_first_part(own: Any, *arguments: Any) -> None:
+        async def keep(done: int) -> None:
+            await own.keep(done)
+            hangs.set()
+            await asyncio.Future()
+
+        await run(dataclasses.replace(own, keep=keep), *arguments)
+
+    r.patch.setattr(transfer, "run", hang_after_first_part)
+    folder = ROOT / "shared/vmware/import/web"
+    folder.mkdir(parents=True)
+    (folder / "web.vmx").write_text(vmx_text())
+    (folder / "disk.vmdk").write_text(descriptor(f'RW {8 * 2048} VMFS "disk-flat.vmdk"'))
+    (folder / "disk-flat.vmdk").write_bytes(data := b"".join(bytes([n]) * MIB for n in range(1, 9)))
+    assert all(path.stat().st_ctime_ns == path.stat().st_mtime_ns for path in folder.iterdir())
+    storage = {"storage": "vmware", "type": "dir", "path": str(ROOT / "shared/vmware"), "content": "import"}
+    await r.call("POST", "/storage", storage | {"shared": 1})
+    request = {"manifest": "vmware:import/web/web.vmx", "storage": "local"}
+    upid = await r.call("POST", "/kvorum/nodes/n2/qemu/114/import", request)
+    await until(hangs.is_set)
+    await r.call("DELETE", f"/nodes/n2/tasks/{upid}")
+    assert not (await r.cluster.wait(upid)).succeeded
+    (row,) = await r.call("GET", "/kvorum/nodes/n2/imports")
+    noted = {"vmid": 114, "request": request, "done": row["done"], "disks": {"scsi0": archive.checksum(data)}}
+    r.manifest["imports"].append(noted)
+
+
+@since(0, 4)
+async def cached_image(r: Recording) -> None:
+    import publishers
+
+    async with publishers.serving(SimpleNamespace(sign=lambda data: b"", public="")) as server:
+        server.publish(publishers.qcow2_of(NOTES.encode(), ROOT.parent))
+        (entry,) = re.findall(r"(?m)^image: haos\n(?:\t.*\n)+", server.catalogue)
+        await r.cluster.store.write("vm-images.cfg", re.sub(r"\tset .*\n", "", entry))
+        request = {"image": "haos", "storage": "local", "disk-size": "16M", "start": 0}
+        await r.run("POST", "/kvorum/nodes/n2/launch", request | {"vmid": 115})
+    r.manifest["launches"].append({"request": request, "disks": r.state(115)})
+
+
+@since(0, 4)
+async def answers_of_the_setup(r: Recording) -> None:
+    """The administrator keeps this file. The setup only reads it."""
+    from kvorum.node.setup import answers
+
+    text = 'name = "n4"\naddress = "192.0.2.4/24"\nbridge = "eno1"\nroot-password = "correct horse"\n'
+    text += f'[cluster]\ntoken = "{r.manifest["join token"]}"\n'
+    text += '[storage]\ndisks = ["A1", "B2"]\ntype = "zfs"\nraid = "mirror"\nname = "tank"\nerase = true\n'
+    text += '[notifications]\nservice = "ntfy"\ntopic = "servers"\n'
+    r.manifest["answers"].append({"text": text, "read": msgspec.to_builtins(answers.parse(text.encode()))})
+
+
 @since(0, 2)
 async def realms_and_notifications(r: Recording) -> None:
     realm = {"realm": "dir", "type": "ldap", "server1": "ldap.example.com", "base_dn": "dc=example,dc=com"}
@@ -290,6 +377,9 @@ async def night_of_sleep(r: Recording) -> None:
     home = Home(r.cluster)
     await r.call("POST", "/kvorum/nodes/n3/sleep", {"wake": "03:00", "test": 0})
     await home.obey("n3")
+    # At the power cut, n3 must have guests, and the others must have quorum. So the test puts this back.
+    record = r.cluster.store.read("absences/n3").text
+    r.manifest["sleepers"].append({"node": "n3", "record": record, "mac": home.armed.wakeonlan})
     await home.wake("n3")
     await r.note("/kvorum/nodes/n3/sleep", {"wake": "03:00"})
 
@@ -382,6 +472,25 @@ async def repositories_on_two_nodes(r: Recording) -> None:
     offsite = backup["volid"].replace(STORAGE, "restic")
     r.manifest["backups"] += [backup | {"node": "n2"}, backup | {"volid": offsite}]
     await r.note(f"/nodes/n2/storage/{STORAGE}/content", {"volid": backup["volid"], "protected": 1})
+
+
+@since(0, 2)
+async def restore_tests_and_pins(r: Recording) -> None:
+    """The newest backup on each of n1's storages is tested. The guest has no system that could boot."""
+    from kvorum.backup.restore_test import boot
+
+    r.patch.setattr(boot, "SETTLE_S", 0.1)
+    r.patch.setattr(boot, "LEAST_READ_BYTES", 0)
+    on_n1 = [each["volid"] for each in r.manifest["backups"] if each["node"] == "n1"]
+    for storage, volid in {volid.partition(":")[0]: volid for volid in on_n1}.items():
+        if storage != "shared":
+            await r.run("POST", "/kvorum/nodes/n1/restore-test", {"volume": volid, "storage": "local"})
+        for row in await r.call("GET", f"/nodes/n1/storage/{storage}/content", {"content": "backup"}):
+            if row.get("protected"):
+                r.manifest["pins"].append(row["volid"])
+            if row["volid"] == volid and "verification" in row:
+                r.manifest["tested"].append({"volid": volid, "result": row["verification"]})
+    assert r.manifest["pins"] and r.manifest["tested"]
 
 
 @since(0, 3)
@@ -563,6 +672,33 @@ async def outage(r: Recording) -> None:
         backup = await r.back_up(103, "local", **{"second-node": "n3"})
         r.manifest["backups"].append(backup | {"node": "n3"})  # a pending copy
     await r.do(103, "status/stop")
+
+
+@since(0, 1)
+async def votes_and_second_link(r: Recording) -> None:
+    """The methods for these need Corosync, so this makes their change of corosync.conf."""
+    from kvorum.corosync.configuration import Configuration
+
+    before = Configuration.read(r.cluster.store.read("corosync.conf").text)
+    addresses = {node.name: f"{node.addresses[0]}0" for node in before.nodes}
+    after = before.with_votes("n1", 2).with_link(1, addresses, {"knet_link_priority": "20"})
+    await r.cluster.store.write("corosync.conf", after.text)
+    await r.note("/cluster/config/nodes", {"name": "n1", "quorum_votes": 2})
+
+
+@since(0, 3)
+async def paused_update(r: Recording) -> None:
+    """Only VM 116 has yet to return to n2. The record is made directly, because the nodes have no apt."""
+    from kvorum.rolling import control, stored
+    from kvorum.rolling.record import Move, Options, Phase, Record, Turn
+
+    await r.run("POST", "/nodes/n1/qemu", {"vmid": 116, "memory": 32, "vga": "none", "kvm": 0})
+    last = Turn("n2", Phase.RETURN, planned=(Move(116, "n1"),), moved=(Move(116, "n1"),))
+    turns = (Turn("n1", Phase.DONE), Turn("n3", Phase.DONE), last)
+    record = Record(int(time.time()), "root@pam", Options(), turns, ("n1", "n2", "n3"))
+    await stored.change(r.cluster.store, lambda _: control.pause(record, "root@pam", time.time()))
+    await r.note("/kvorum/cluster/update", {"state": "paused"})
+    r.manifest["updates"].append({"vmid": 116, "home": "n2"})
 
 
 @since(0, 1)
