@@ -24,7 +24,7 @@ class Qemu:
         self.config = config
         self.record = RunRecord(
             vmid=100, pid=1, started=1, running_since=time.time(), machine="pc-i440fx-10.0",
-            accelerator="tcg", version="10.0.2",
+            accelerator="tcg", version="10.0.2", cpu="qemu64,+pni",
         )  # fmt: skip
         self.monitor: Any = self
         self.process: Any = self
