@@ -466,15 +466,13 @@ async def test_a_later_snapshot_does_not_forget_a_failed_thaw(tmp_path: Path, wi
 
 
 @pytest.mark.parametrize("has_agent", [False, True])
-async def test_an_older_daemons_record_makes_the_guest_resume_and_thaw(
-    tmp_path: Path, has_agent: bool
-) -> None:
+async def test_a_stored_record_makes_the_guest_resume_and_thaw(tmp_path: Path, has_agent: bool) -> None:
     world, agent = World(tmp_path, settings=f"agent: {has_agent:d}\n"), Agent()
     await world.setup()
     world.qemu.status = "paused"
     world.manager.starter.files.path(100, "json").write_text(
         '{"vmid":100,"pid":1,"started":1,"begun":1.5,"machine":"pc","accelerator":"tcg","version":"10.0.2",'
-        '"standing":true,"leaving":["net0"]}'
+        '"standing":true,"needs_thaw":true,"leaving":["net0"]}'
     )
     node = restart(world, agent)
     stored = msgspec.json.encode(world.qemu.record)
