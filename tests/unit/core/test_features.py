@@ -106,9 +106,9 @@ def test_a_note_of_a_later_version_may_hold_more() -> None:
 
 def test_a_node_advertises_its_features_and_all_that_the_previous_release_checks() -> None:
     checked = """
-        api-quirks backup-places client-types disk-states dotted-variables filter-nodes forward-ranges networks
+        api-quirks backup-places client-types disk-states dotted-variables filter-nodes forward-ranges
         patient-timing quiet-runs second-copies selftest settings-backup sleep small-mtu snapshot-jobs
-        state-index thinned-points
+        networks state-index thinned-points
     """
     expected = [*checked.split(), *(feature.name for feature in features.FEATURES)]
     assert sorted(features.own_advertised("0.7.0").features) == sorted(set(expected)) == sorted(expected)
