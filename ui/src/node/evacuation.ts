@@ -38,7 +38,7 @@ export function planEvacuation(guests: readonly Checked[], nodes: Node[], t: Dic
       .sort((a, b) => b.left - a.left);
     const devices = check?.local_resources ?? [];
     const obstacles = targets.map(({ name, obstacle }) => {
-      const finding = check?.not_allowed_nodes?.[name]?.obstacles?.[0];
+      const finding = check?.not_allowed_nodes?.[name]?.obstacles[0];
       return finding ? findingText(finding, "found", name, language) : `${name}: ${obstacle ?? ""}`;
     });
     const stay = (reason: string) => stays.push({ guest, reason });
