@@ -18,7 +18,7 @@ from kvorum.store.node_versions import node_versions
 from kvorum.upgrade import state_files
 from kvorum.upgrade.claims import JournalClaims, OldRecordClaims
 from kvorum.upgrade.held_store import HeldStore
-from kvorum.upgrade.steps import NODE_STEPS, STORE_STEPS
+from kvorum.upgrade.steps import NODE_STEPS, STORE_STEPS, StoreStep
 
 log = logging.getLogger(__name__)
 
@@ -94,9 +94,16 @@ class Upgrade:
 
     def _changes(self) -> Iterator[Callable[[Edit], None]]:
         for step in STORE_STEPS:
-            for change in step.changes(self._store):
+            for change in self._changes_of(step):
                 if not step.after_last_node or node_versions(self._store).all_have(TODAYS_FORMS):
                     yield change
 
+    def _changes_of(self, step: StoreStep) -> list[Callable[[Edit], None]]:
+        try:
+            return list(step.changes(self._store))
+        except Exception:  # people edit these files, and the daemon must start whatever they contain
+            log.exception("can't look for files of an earlier release")
+            return []
+
     def _awaits_last_node(self) -> bool:
-        return any(any(step.changes(self._store)) for step in STORE_STEPS if step.after_last_node)
+        return any(self._changes_of(step) for step in STORE_STEPS if step.after_last_node)

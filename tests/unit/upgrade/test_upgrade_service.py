@@ -19,6 +19,7 @@ from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.store import Member, Membership
 from kvorum.upgrade.service import Upgrade
+from kvorum.upgrade.steps import STORE_STEPS, StoreStep
 
 DISK = "local:100/vm-100-disk-0.raw"
 JOURNAL = {
@@ -146,3 +147,14 @@ async def test_api_quirks_stays_until_the_last_node_is_upgraded_even_if_that_nod
         await set_release(store, is_upgraded=True)
         await until(lambda: store.read("datacenter.cfg").text != OPTIONS, every_s=0.1)
     assert store.read("datacenter.cfg").text == "# Our cluster\nkeyboard: de\nlanguage: de\n"
+
+
+async def test_a_step_that_fails_to_look_stops_neither_the_start_nor_the_others(store, tmp_path, monkeypatch):
+    def failing(store):
+        raise ValueError("a file that nobody has foreseen")
+
+    monkeypatch.setattr("kvorum.upgrade.service.STORE_STEPS", (StoreStep(failing), *STORE_STEPS))
+    await store.write("ha/failover/100", json.dumps(JOURNAL))
+    upgrade = Upgrade.begin(store, tmp_path)
+    async with upgrade.running():
+        assert upgrade.store.membership.quorate and failover.read(store, 100)
