@@ -17,6 +17,7 @@ from kvorum.cluster.qdevice.setup import HOST_KEY_FILE
 from kvorum.cluster.rename.names import FORMER
 from kvorum.core.features import version_file_path
 from kvorum.core.plain_text import lines
+from kvorum.store import rescue_marker
 from kvorum.store.cluster_files import ClusterFile, RemovedNode, rename_in_json
 
 
@@ -88,6 +89,7 @@ FILES = (
         "priv/authorized_keys", rename_node=_rename_authorized_key, remove_node=_remove_authorized_key
     ),
     ClusterFile(version_file_path("{node}")),
+    ClusterFile(rescue_marker.FILE),
     *(
         ClusterFile(f"nodes/{{node}}/{stem}.{suffix}")
         for stem in (page_certificate.NODE, page_certificate.OWN, page_certificate.FORMER)

@@ -20,6 +20,7 @@ from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
+from kvorum.cluster.votes.forced_quorum import forget_returned_nodes
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
@@ -54,6 +55,7 @@ async def running(
         qdevice.follow(),
         watcher.watch(),
         votes.reconciler.run(),
+        forget_returned_nodes(cluster.store),
     )
     async with cancelled_on_exit(*map(asyncio.create_task, work)):
         yield

@@ -15,10 +15,13 @@ from stand_ins import Everything, Lines
 from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
 from kvorum.cluster.votes import set_aside_files
+from kvorum.cluster.votes.forced_quorum import forget_returned_nodes
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, ParameterError
+from kvorum.core.reconciler import until
 from kvorum.guests.registry import missing_folders
 from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared
-from kvorum.store import Change, File, Member, Membership, set_aside
+from kvorum.store import Change, File, Member, Membership, rescue_marker, set_aside
 
 N1, N2 = Member("n1", 1, "10.0.0.1", online=False), Member("n2", 2, "10.0.0.2", online=True)
 REASON = "waiting for n1, last seen together at 2026-11-28 05:00:00 UTC, because they may have newer changes"
@@ -114,6 +117,23 @@ async def test_adopt_changes_nothing_if_the_missing_node_returns_before_the_task
     with pytest.raises(Conflict, match="n1 came back while the command ran, so nothing was changed"):
         await work.run(Lines())
     assert not ctx.store.membership.quorate
+
+
+async def test_a_rescue_is_pending_until_the_absent_node_is_back_or_removed() -> None:
+    ctx = context(WAITING)
+    store = ctx.store
+    assert rescue_marker.pending(store) is None
+    await adopted(ctx)
+    assert rescue_marker.pending(store).absent == ("n1",)
+
+    alone = store.membership
+    store.set_membership(replace(alone, members=(N2,)))
+    assert rescue_marker.pending(store) is None
+    store.set_membership(replace(alone, members=(replace(N1, online=True), N2)))
+    async with cancelled_on_exit(asyncio.create_task(forget_returned_nodes(store))):
+        await until(lambda: store.read("nodes/n1/missed-rescue") is None, every_s=0.01, within_s=5)
+    store.set_membership(alone)
+    assert rescue_marker.pending(store) is None, "a later absence is no rescue"
 
 
 async def test_adopt_makes_forced_quorum_hold() -> None:

@@ -11,14 +11,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import AsyncIterator, Collection
 
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import until
+from kvorum.core.reconciler import Reconciler, until
 from kvorum.guests.registry import Registry
 from kvorum.replication.jobs import doubts
-from kvorum.store import Store
+from kvorum.store import Store, edit_files, rescue_marker
 
 log = logging.getLogger(__name__)
 
@@ -29,27 +30,51 @@ _waiting: set[asyncio.Task[None]] = set()
 
 @contextlib.asynccontextmanager
 async def without_absent_nodes(store: Store, who: str) -> AsyncIterator[list[str]]:
-    """Forget the absent nodes' claims about replicas as soon as the store is writable.
+    """Record the rescue, and forget the absent nodes' claims about replicas, once the store is writable.
 
     That also happens if the block gives up, because quorum may come later. Yields a list, which gets a clause
     for each guest concerned if the store is writable at the block's end.
     """
     membership, notes = store.membership, list[str]()
     absent = {*membership.nodes} - {*membership.online}
-    if membership.quorate or not doubts.has_claims(store, absent):
+    if (membership.quorate and not membership.forced) or not absent:
         yield notes
         return
-    forgetting = start_task(_forget(store, absent, who, notes), keep_in=_waiting, name="forced quorum")
+    has_claims = not membership.quorate and doubts.has_claims(store, absent)
+    work = _go_on(store, absent, who, notes, has_claims=has_claims)
+    forgetting = start_task(work, keep_in=_waiting, name="forced quorum")
     yield notes
     if store.membership.quorate:
         await asyncio.wait({forgetting}, timeout=_WRITE_S)
 
 
-async def _forget(store: Store, absent: Collection[str], who: str, notes: list[str]) -> None:
+async def forget_returned_nodes(store: Store) -> None:
+    """End a rescue's hold for each node that is back. Runs until it is cancelled."""
+
+    async def step() -> None:
+        if store.membership.quorate:
+            await edit_files(store, rescue_marker.forget_returned, who="root@pam")
+
+    await Reconciler("nodes that have missed a rescue", step, on=[store.watch_membership]).run()
+
+
+async def _go_on(
+    store: Store, absent: Collection[str], who: str, notes: list[str], *, has_claims: bool
+) -> None:
+    async def record() -> bool:
+        await until(lambda: store.membership.quorate, on=[store.watch_membership])
+        missing = {*absent} - {*store.membership.online}
+        try:
+            await edit_files(store, lambda edit: rescue_marker.note(edit, missing, time.time()), who=who)
+        except KvorumError as error:
+            log.warning("the rescue is not recorded yet, so older backups may expire: %s", error)
+            return False
+        return True
+
     async def attempt() -> bool:
         await until(lambda: store.membership.quorate, on=[store.watch_membership])
         try:
-            vmids = await doubts.forget(store, absent, who)
+            vmids = await doubts.forget(store, absent, who) if has_claims else []
         except KvorumError as error:
             log.warning("the replicas of the absent nodes' VMs still count as complete: %s", error)
             return False
@@ -60,4 +85,4 @@ async def _forget(store: Store, absent: Collection[str], who: str, notes: list[s
         )
         return True
 
-    await until(attempt, every_s=_RETRY_S)
+    await asyncio.gather(until(attempt, every_s=_RETRY_S), until(record, every_s=_RETRY_S))
