@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.container import image_roots, inside
+from kvorum.container.inside import written
 from kvorum.container.templates import image_record, oci
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
@@ -47,6 +48,8 @@ class FromTemplate:
             ostype=config.ostype,
             template=self.archive.name,
         )
+        if image:
+            await written.note_image(tree)
         told = {"arch": found.arch, "ostype": found.ostype}
         return {key: value for key, value in told.items() if value and key not in config.settings} | of_image
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from image_servers import entry, oci_archive, tar_of
 from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import Task, ThreeNodes, until
 
@@ -183,3 +184,59 @@ async def test_pruning_takes_copied_data_but_no_volume_of_a_snapshot(cluster: Th
     await pct(cluster, "snapshot", snapname="second")
     assert (await update(cluster, 3, prune=1)).status == "OK" and len(cluster["n1"].images()) == 3
     assert "a snapshot needs it" in (await update(cluster, 4, prune=1)).log
+
+
+def plain_image(cluster: ThreeNodes, release: int) -> str:
+    """Returns the path of an image that declares no volume."""
+    files = {"release": b"%d" % release, "app": b"#!%d" % release, "etc/app.conf": b"default %d" % release}
+    layer = tar_of(*(entry(name, content) for name, content in files.items()), entry(f"only-in-{release}"))
+    process = {"Cmd": ["/app"], "Env": [f"RELEASE={release}"], "WorkingDir": "/config"}
+    (archive := cluster.root / f"plain_{release}.tar").write_bytes(oci_archive([layer], process))
+    return str(archive)
+
+
+async def test_an_applications_files_survive_its_updates_without_a_declared_volume(
+    cluster: ThreeNodes,
+) -> None:
+    await create(cluster, ostemplate=plain_image(cluster, 1), start=1)
+    path(cluster, "config/-empty\nfolder").mkdir()
+    path(cluster, "config/settings.db").write_text("mine")
+    os.utime(path(cluster, "config/settings.db"), (5, 5))
+    path(cluster, "config/link").symlink_to("/config/settings.db")
+    path(cluster, "etc/app.conf").write_text("edited")
+    for name in ("config", "config/settings.db"):
+        os.chown(path(cluster, name), 70, 70)
+    for number in (2, 3):
+        task = await pct(cluster, "update-image", ostemplate=plain_image(cluster, number), prune=1)
+        assert (task.status, release(cluster), len(config(cluster).unused)) == ("OK", number, 1)
+        assert [path(cluster, name).read_text() for name in ("config/settings.db", "etc/app.conf")] == [
+            "mine", "edited",
+        ]  # fmt: skip
+    assert {path(cluster, name).stat().st_uid for name in ("config", "config/settings.db")} == {70}
+    assert path(cluster, "config/-empty\nfolder").is_dir() and path(cluster, "config/link").is_symlink()
+    assert [each.name for each in path(cluster, "").glob("only-in-*")] == ["only-in-3"]
+
+
+async def test_pruning_spares_a_root_volume_with_files_that_no_other_has(cluster: ThreeNodes) -> None:
+    async def update(number: int) -> str:
+        return (await pct(cluster, "update-image", ostemplate=plain_image(cluster, number), prune=1)).log
+
+    await create(cluster, ostemplate=plain_image(cluster, 1), start=1)
+    path(cluster, "app").write_text("#!patched")
+    assert "'/app'" in await update(2) and path(cluster, "app").read_text() == "#!2"
+    assert "is not pruned" in await update(3)
+    path(cluster, "config/later").write_text("mine")
+    assert "stay on" in (await pct(cluster, "revert-image")).log
+    assert "is not pruned" in await update(4) and len(config(cluster).unused) == 3
+
+
+async def test_a_root_volume_without_a_list_of_its_images_files_goes_by_their_times(
+    cluster: ThreeNodes,
+) -> None:
+    await create(cluster, ostemplate=plain_image(cluster, 1), start=1)
+    path(cluster, ".kvorum-files").unlink(missing_ok=True)
+    path(cluster, "config/settings.db").write_text("mine")
+    await pct(cluster, "update-image", ostemplate=plain_image(cluster, 2))
+    assert (release(cluster), path(cluster, "config/settings.db").read_text()) == (2, "mine")
+    task = await pct(cluster, "update-image", ostemplate=plain_image(cluster, 3), prune=1)
+    assert "is not pruned" in task.log

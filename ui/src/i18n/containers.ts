@@ -106,14 +106,14 @@ const en = {
   image: {
     update: "Update image",
     updateText:
-      "The container gets a new root volume, and restarts if it is running. It keeps its mount points, the data folders that the image declares, and your own settings. All other files stay behind on the old root volume, to which you can go back.",
+      "The container gets a new root volume, and restarts if it is running. It keeps its mount points, the files that its program has written, and your own settings. You can go back to the old root volume.",
     hint: "The node pulls this name anew. You can also choose an archive from a storage.",
     prune: "Destroy the root volume that the last update has kept",
     previous: "Previous image",
     revert: "Go back",
     revertTitle: "Go back to the previous image",
     revertText:
-      "The container gets its previous root volume, and restarts if it is running. The mount points keep their present data, and the present root volume is kept.",
+      "The container gets its previous root volume, and restarts if it is running. Only the mount points keep their present data. The present root volume is kept.",
   },
 };
 
@@ -224,14 +224,14 @@ const de: ContainerText = {
   image: {
     update: "Image aktualisieren",
     updateText:
-      "Der Container bekommt ein neues Root-Volume und startet neu, falls er läuft. Einhängepunkte, die im Image angegebenen Datenverzeichnisse und Ihre eigenen Einstellungen bleiben erhalten. Alle anderen Dateien bleiben auf dem alten Root-Volume, zu dem Sie zurückwechseln können.",
+      "Der Container bekommt ein neues Root-Volume und startet neu, falls er läuft. Einhängepunkte, die Dateien, die sein Programm geschrieben hat, und Ihre eigenen Einstellungen bleiben erhalten. Sie können zum alten Root-Volume zurückwechseln.",
     hint: "Der Knoten lädt dieses Image neu. Sie können auch ein Archiv aus einem Storage wählen.",
     prune: "Das beim letzten Update aufbewahrte Root-Volume löschen",
     previous: "Vorheriges Image",
     revert: "Zurückwechseln",
     revertTitle: "Zum vorherigen Image zurückwechseln",
     revertText:
-      "Der Container bekommt sein vorheriges Root-Volume und startet neu, falls er läuft. Die Einhängepunkte behalten ihre aktuellen Daten, und das jetzige Root-Volume wird aufbewahrt.",
+      "Der Container bekommt sein vorheriges Root-Volume und startet neu, falls er läuft. Nur die Einhängepunkte behalten ihre aktuellen Daten. Das jetzige Root-Volume wird aufbewahrt.",
   },
 };
 

@@ -169,6 +169,14 @@ async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0, folder
     await warn_about_flags(source, log.warn)
 
 
+async def copy_listed(source: Tree, target: Tree, paths: int, log: Log, size_bytes: int) -> None:
+    """Like ``copy``, for the paths in the open file ``paths``. Each begins with ./ and ends with a zero."""
+    reader = jail.command(
+        source, _tar(*_CREATE, "--no-recursion", "--null", "--files-from=-"), read_only=True
+    )
+    await _copy(reader, target, log, Selection(), size_bytes, paths)
+
+
 async def copy_selected(source: Tree, target: Tree, log: Log, selection: Selection, size_bytes: int) -> None:
     """Like ``copy``, for a mounted backup."""
     await _copy(packing(source, selection.without, only=selection.only), target, log, selection, size_bytes)
@@ -195,14 +203,16 @@ async def warn_about_flags(tree: Tree, warn: Callable[[str], None]) -> None:
         warn(f"The copies of {names}{more} lack the flag 'immutable' or 'append only'; set it with chattr.")
 
 
-async def _copy(reader: Sequence[str], target: Tree, log: Log, how: Selection, size_bytes: int) -> None:
+async def _copy(
+    reader: Sequence[str], target: Tree, log: Log, how: Selection, size_bytes: int, stdin: int = DEVNULL
+) -> None:
     before = await asyncio.to_thread(shutil.disk_usage, target.root.path)
 
     def report() -> None:
         if size_bytes:
             log.progress(min((shutil.disk_usage(target.root.path).used - before.used) / size_bytes, 1.0))
 
-    messages, failure = await _run(DEVNULL, reader, jail.command(target, _tar(*_EXTRACT)), report, how.pace)
+    messages, failure = await _run(stdin, reader, jail.command(target, _tar(*_EXTRACT)), report, how.pace)
     _conclude(messages, failure, "the files can't be copied", log, how.ignore_errors)
 
 

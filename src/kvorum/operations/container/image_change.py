@@ -2,6 +2,7 @@
 
 The task holds the guest from its shutdown to the commit, which is one write of the configuration. Until then,
 the container's volumes keep their data, and ``Unfinished`` removes the new ones after a failure or a crash.
+A newer image gets the files that were written to the root volume, as an image need not declare its data.
 The replaced root volume stays as ``unusedN: VOLUME,previous=1``.
 """
 
@@ -17,6 +18,7 @@ import msgspec
 
 from kvorum.container import image_roots, inside
 from kvorum.container.from_template import FromTemplate, find_template
+from kvorum.container.inside import written
 from kvorum.container.templates import image_record, oci
 from kvorum.container.templates.image_record import Record
 from kvorum.container.volumes import ContainerVolumes, Mounted
@@ -208,10 +210,9 @@ class ImageChange:
                 reason = "a snapshot needs it"
             else:
                 async with self._mounted(config, {spare: f"{file},mp=/previous"}, log) as trees:
-                    found = await image_roots.fingerprints(trees[spare], config, present.volumes)
-                if not (folders := _only_copies(found, present)):
+                    reason = await _own_data(trees[spare], config, present)
+                if not reason:
                     continue
-                reason = f"it has the only copy of its files in {folders}"
             log.warn(f"{key}: '{file}' is not pruned, because {reason}")
             return False
         return True
@@ -277,6 +278,15 @@ class ImageChange:
             known = [value for path, value in found.items() if f"{path}/".startswith(copied)]
             if isinstance(target, _Newer):
                 known += (await image_roots.fingerprints(trees[spare], config, declared)).values()
+            async with written.found(trees[ROOT], [*_mount_paths(config), *folders]) as files:
+                if isinstance(target, _Newer):
+                    known += await self._carry_over(config, files, trees[spare], log)
+                elif files.fingerprint and files.fingerprint not in old.expendable:
+                    log.warn(
+                        "The files outside the mount points are again those from before the update. The "
+                        f"present ones stay on '{config.disks[ROOT].file}'; attach that volume as a mount "
+                        "point to copy them."
+                    )
             # The next root's record counts only after the commit, and so only if the copies exist.
             expendable = tuple(dict.fromkeys((*known, *old.expendable)))[:_MAX_FINGERPRINTS]
             new = msgspec.structs.replace(new, expendable=expendable)
@@ -288,6 +298,22 @@ class ImageChange:
                 "attach that volume as a mount point to copy them."
             )
         return old, new, folders
+
+    async def _carry_over(
+        self, config: ContainerConfig, files: written.Written, root: inside.Tree, log: TaskLog
+    ) -> list[str]:
+        """Copy the program's files to the next root volume. Returns their fingerprint if all have a copy."""
+        if files.fingerprint:
+            log.line("copying the files that were written to the root volume")
+        needs = (await self._like_root(config, {ROOT: {}})).growth(files.size_bytes, ())
+        async with self._manager.storages.space.reserve(needs) as room:
+            left = await room.guard(files.copy_to(root, log))
+        if left:
+            log.warn(
+                f"The new image replaces changed files, such as {', '.join(map(repr, left))[:400]}. They "
+                f"stay behind on '{config.disks[ROOT].file}'."
+            )
+        return [files.fingerprint] if files.fingerprint and not left else []
 
     async def _move_data(
         self, config: ContainerConfig, folders: list[str], record: VolumeOperation, log: TaskLog
@@ -345,6 +371,20 @@ class ImageChange:
             log.line(f"{key}: the old root volume stays; 'pct revert-image {vmid}' goes back to it")
         for key in sorted(previous_keys(before) & after.unused.keys() - previous_keys(after)):
             log.line(f"{key}: an earlier root volume stays too; 'pct set {vmid} --delete {key}' destroys it")
+
+
+async def _own_data(root: inside.Tree, config: ContainerConfig, present: Record) -> str:
+    """Returns a clause that says which data only an earlier root volume may have, or ""."""
+    if folders := _only_copies(await image_roots.fingerprints(root, config, present.volumes), present):
+        return f"it has the only copy of its files in {folders}"
+    async with written.found(root, _mount_paths(config)) as files:
+        if files.fingerprint and files.fingerprint not in present.expendable:
+            return "it has the only copy of some files that were written to it"
+        return "" if files.is_complete else "it is unknown which of its files are the image's"
+
+
+def _mount_paths(config: ContainerConfig) -> list[str]:
+    return [mount.path for key, mount in config.mounts.items() if key != ROOT]
 
 
 def _only_copies(fingerprints: Mapping[str, str], record: Record) -> str:

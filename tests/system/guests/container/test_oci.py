@@ -62,6 +62,7 @@ async def test_a_layer_adds_replaces_and_deletes(tmp_path: Path) -> None:
     ]  # fmt: skip
     root, _ = await create(image_in(tmp_path, [lower, upper]))
     (root / ".kvorum-image").unlink()
+    (root / ".kvorum-files").unlink()
     found = everything(root)
     assert {name: facts[-1] for name, facts in found.items() if facts[-1] is not None} == {
         "opaque/sub/new": b"new", "merged/old": b"old", "merged/new": b"new", "was-folder": b"new",
