@@ -82,7 +82,7 @@ class VanishingStorage(ActivatedStorage, Snapshots):
             if vmid in (None, names.owner(id))
         ]  # fmt: skip
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         existed = self._exists(volume)
         for path in (*self.pool.glob(f"{volume.name}@*"), self._data(volume)):
             path.unlink(missing_ok=True)
@@ -106,10 +106,10 @@ class VanishingStorage(ActivatedStorage, Snapshots):
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         shutil.copyfile(self._data(volume), self._data(volume, name))
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         shutil.copyfile(self._data(volume, name), self._data(volume))
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         existed = self._data(volume, name).exists()
         self._data(volume, name).unlink(missing_ok=True)
         return existed

@@ -20,6 +20,7 @@ import pytest
 from depth import SOAK
 
 from kvorum.core import durable
+from kvorum.keep.permit import Permit, Thing
 from kvorum.replication.records.indexes import Indexes
 from kvorum.replication.records.replica import Point, Replica, Send, send_mode
 from kvorum.replication.records.retention import Retention
@@ -71,7 +72,8 @@ class FakeVolumes(Volumes):
         blocks = self.blocks[volume]
         self.blocks[volume] = blocks + [0] * (size_bytes - len(blocks))
 
-    async def free(self, volume: str, job: str) -> None:
+    async def free(self, volume: str, job: str, permit: Permit) -> None:
+        permit.check(Thing.of_volume(volume))
         self.step()
         self.blocks.pop(volume, None)
         self.kept = {key: kept for key, kept in self.kept.items() if key[0] != volume}
@@ -87,11 +89,13 @@ class FakeVolumes(Volumes):
     async def can_roll_back(self, volume: str, name: str) -> bool:
         return True
 
-    async def roll_back(self, volume: str, name: str) -> None:
+    async def roll_back(self, volume: str, name: str, permit: Permit) -> None:
+        permit.check(Thing.of_content(volume))
         self.step()
         self.blocks[volume] = list(self.kept[volume, name])
 
-    async def delete_snapshot(self, volume: str, name: str) -> None:
+    async def delete_snapshot(self, volume: str, name: str, permit: Permit) -> None:
+        permit.check(Thing.of_snapshot(volume, name))
         self.step()
         self.kept.pop((volume, name), None)
 

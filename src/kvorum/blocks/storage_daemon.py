@@ -22,6 +22,7 @@ from kvorum.core import programs
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.programs import Ending, Process
 from kvorum.core.sandbox import Sandbox
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import Source
 from kvorum.storage.images import qemu_img
 from kvorum.storage.images.protocol import has_file, protocol_options
@@ -135,8 +136,12 @@ def take_snapshot(nodes: Iterable[str], name: str) -> list[Command]:
     return [("transaction", {"actions": actions})]
 
 
-def delete_snapshot(nodes: Iterable[str], name: str) -> list[Command]:
-    """Returns the QMP commands that delete a snapshot inside some qcow2 images."""
+def delete_snapshot(nodes: Mapping[str, str], name: str, permit: Permit) -> list[Command]:
+    """Returns the QMP commands that delete a snapshot inside some qcow2 images.
+
+    ``nodes`` has each block node's volume id. Raises ``NotPermitted``.
+    """
+    permit.check(*(Thing.of_snapshot(volume, name) for volume in nodes.values()))
     return [("blockdev-snapshot-delete-internal-sync", {"device": each, "name": name}) for each in nodes]
 
 

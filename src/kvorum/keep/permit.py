@@ -15,7 +15,7 @@ class Kind(StrEnum):
     VOLUME = "volume"
     """A disk with its snapshots, a backup, or another file on a storage."""
     SNAPSHOT = "snapshot"
-    """One snapshot of one volume."""
+    """One snapshot of one volume, or of a restic repository."""
     CONTENT = "content"
     """The present content of a disk, which a rollback overwrites."""
     STATE = "state"
@@ -31,7 +31,7 @@ class Thing(NamedTuple):
     name: str
     """A volume's id, a guest's id for a state, or a path in the store for a key."""
     part: str = ""
-    """The name of a snapshot, or the id of a state."""
+    """The name of a snapshot. A state has the name of its snapshots."""
 
     @classmethod
     def of_volume(cls, volume: object) -> Thing:
@@ -57,6 +57,11 @@ class Thing(NamedTuple):
     def of_key(cls, path: str) -> Thing:
         """Returns the secret in a file of the store."""
         return cls(Kind.KEY, path)
+
+    @property
+    def whole(self) -> Thing:
+        """The volume of a snapshot or of a content. Any other thing is its own whole."""
+        return Thing.of_volume(self.name) if self.kind in (Kind.SNAPSHOT, Kind.CONTENT) else self
 
     def __str__(self) -> str:
         match self.kind:
@@ -87,13 +92,13 @@ class Permit:
 
     def covers(self, thing: Thing) -> bool:
         """Returns whether a thing may go. A volume includes its snapshots and its content."""
-        is_part = thing.kind in (Kind.SNAPSHOT, Kind.CONTENT)
-        return thing in self.things or (is_part and Thing.of_volume(thing.name) in self.things)
+        return thing in self.things or thing.whole in self.things
 
-    def check(self, thing: Thing) -> None:
-        """Raise ``NotPermitted`` unless a thing may go."""
-        if not self.covers(thing):
-            raise NotPermitted(f"{thing} stays, because no plan or rule has named it; look at a new plan")
+    def check(self, *things: Thing) -> None:
+        """Raise ``NotPermitted`` unless all of the things may go."""
+        for thing in things:
+            if not self.covers(thing):
+                raise NotPermitted(f"{thing} stays, because no plan or rule has named it; look at a new plan")
 
 
 NOTHING = Permit(())

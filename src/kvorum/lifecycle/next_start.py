@@ -15,6 +15,8 @@ from kvorum.guests.config.model import C
 from kvorum.guests.registry import Registry
 from kvorum.guests.running import LogLine
 from kvorum.guests.vm_config import VmConfig
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.vm.cloudinit.drive import CloudInit, drive_of
@@ -41,12 +43,15 @@ async def applied(registry: Registry, storages: Storages, config: C, log_line: L
     after = config.applied()
     await registry.replace(config, after, who="root@pam")
     to_destroy = {disk.file for key, disk in config.disks.items() if key in config.to_destroy}
+    permit = rules.recorded(map(Thing.of_volume, to_destroy))
     await _free_cloudinit(storages, config, after, log_line)
     for key, disk in after.unused.items():
         volume = owned(config.vmid, disk)
         if disk.file in to_destroy and volume is not None:
             try:
-                await storages.volumes.remove(volume, releasing=holder_of(registry.path(config.vmid), key))
+                await storages.volumes.remove(
+                    volume, permit, releasing=holder_of(registry.path(config.vmid), key)
+                )
             except VolumeNeeded as error:
                 log_line(f"{key}: '{disk.file}' is kept as an unused disk, because {error.reasons}")
             except KvorumError as error:
@@ -103,6 +108,7 @@ async def _free_cloudinit(
         volume = owned(before.vmid, disk) if is_cloudinit(disk) and disk.file not in attached else None
         if volume is not None:
             try:
-                await storages.volumes.remove(volume)
+                permit = rules.released([Thing.of_volume(volume)], listed=map(Thing.of_volume, attached))
+                await storages.volumes.remove(volume, permit)
             except KvorumError as error:
                 log_line(f"{key}: '{volume}' can't be removed: {error}")

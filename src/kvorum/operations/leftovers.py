@@ -25,6 +25,8 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import MOUNTED, SUSPENDED, containers, owners
 from kvorum.guests.running import LogLine
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move.rescan import all_volumes
 from kvorum.operations.volumes.origins import Maker, maker, why_kept
@@ -145,7 +147,7 @@ class Leftovers:
                 return  # the guest has just been created
             try:
                 volume = VolumeId.parse(orphan.volume)
-                if await self._storages.volumes.remove(volume):
+                if await self._storages.volumes.remove(volume, rules.named([Thing.of_volume(volume)])):
                     log.line(f"removed '{orphan.volume}' of VM {orphan.vmid}, which does not exist")
             except KvorumError as error:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")

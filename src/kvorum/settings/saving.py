@@ -19,6 +19,8 @@ from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import Log
 from kvorum.interface import ROOT, Peers
+from kvorum.keep import rules as keep_rules
+from kvorum.keep.permit import Thing
 from kvorum.moving import archive, before_move
 from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
@@ -126,14 +128,17 @@ class Saver(ClusterSettings):
                 await opened(shelf, name, key)
             except KvorumError:
                 with contextlib.suppress(KvorumError):  # it would count as the newest, also for retention
-                    await shelf.remove([name])
+                    await shelf.remove([name], keep_rules.scratch([Thing.of_volume(name)]))
                 raise
             log.line(f"the cluster's settings are backed up on '{storage}'")
             # Only the archive of an unfinished restore can bring back the guests that still wait.
             needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
             if old := [each for each in shelves.expired(name, earlier, rules) if str(each) != needed]:
+                permit = keep_rules.expired(
+                    map(Thing.of_volume, old), kept=map(Thing.of_volume, (name, needed))
+                )
                 try:
-                    await shelf.remove(old)
+                    await shelf.remove(old, permit)
                 except KvorumError as error:
                     log.warn(f"the older backups of the settings were not pruned: {error}")
 

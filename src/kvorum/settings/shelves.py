@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar, final
 
 import msgspec
 
@@ -26,6 +26,8 @@ from kvorum.backup.places.model import Backup, Copy, Place
 from kvorum.backup.places.retention import Side
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
+from kvorum.keep import rules as keep_rules
+from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.storage import StorageError, StorageKind
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, Row
@@ -99,9 +101,15 @@ class Shelf(ABC):
     async def write(self, name: Name, data: bytes) -> None:
         """Add an archive. An interruption leaves none."""
 
-    @abstractmethod
-    async def remove(self, names: Sequence[Name]) -> None:
+    @final
+    async def remove(self, names: Sequence[Name], permit: Permit) -> None:
         """Remove archives, unless the storage is append-only."""
+        permit.check(*map(Thing.of_volume, names))
+        await self._remove(names, permit)
+
+    @abstractmethod
+    async def _remove(self, names: Sequence[Name], permit: Permit) -> None:
+        """Implements ``remove``."""
 
 
 def shelf_of(kind: StorageKind) -> Shelf:
@@ -127,7 +135,7 @@ class _Folder(Shelf):
     async def write(self, name: Name, data: bytes) -> None:
         await self._access(partial(durable.write, self._folder / str(name), data))
 
-    async def remove(self, names: Sequence[Name]) -> None:
+    async def _remove(self, names: Sequence[Name], permit: Permit) -> None:
         for name in names:
             await self._access(partial(durable.remove, self._folder / str(name)))
 
@@ -177,12 +185,17 @@ class _Repository(Shelf):
     async def write(self, name: Name, data: bytes) -> None:
         await self.kind.add_file(_TAG, f"{_TAG},{name}", data.decode(), LOCK_WAIT_S)
 
-    async def remove(self, names: Sequence[Name]) -> None:
+    async def _remove(self, names: Sequence[Name], permit: Permit) -> None:
         if self.kind.keeps_all:
             return
-        if ids := [row.id for row in await self._rows() if {*row.tags} & {*map(str, names)}]:
+        rows, ids, parts = await self._rows(), list[str](), NOTHING
+        for name in names:
+            found = [row.id for row in rows if str(name) in row.tags]
+            parts |= keep_rules.parts_of(permit, Thing.of_volume(name), self.kind.things(found))
+            ids += found
+        if ids:
             with contextlib.suppress(RepositoryLocked):  # another node is writing; the next job removes them
-                await self.kind.forget(ids)
+                await self.kind.forget(ids, parts)
 
     async def _dump(self, snapshot: str) -> bytes:
         return (await self._run("dump", snapshot, f"/{_TAG}")).encode(errors="replace")
@@ -216,7 +229,7 @@ class _Datastore(Shelf):
     async def write(self, name: Name, data: bytes) -> None:
         await in_own_thread(partial(self._upload, name, data))
 
-    async def remove(self, names: Sequence[Name]) -> None:
+    async def _remove(self, names: Sequence[Name], permit: Permit) -> None:
         rows = await self._rows()
         for name in names:
             if str(name) in rows and not rows[str(name)].protected:

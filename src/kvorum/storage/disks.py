@@ -122,7 +122,7 @@ class DiskStorage(Allocation):
                 await self._mark(volume)
                 await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
-            await self.free(volume)
+            await self._free(volume)
             raise
         return volume
 
@@ -150,7 +150,7 @@ class DiskStorage(Allocation):
                 await self._mark(volume)
                 await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
-            await self.free(volume)
+            await self._free(volume)
             raise
         return volume
 
@@ -232,7 +232,7 @@ class DiskStorage(Allocation):
         except asyncio.CancelledError:
             # The thread can't be cancelled. Wait until it has created the disk, then remove the disk.
             with contextlib.suppress(StorageError):
-                await self.free(await claim_task)
+                await self._free(await claim_task)
             raise
 
     def _claim_first(

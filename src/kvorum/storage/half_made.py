@@ -21,6 +21,8 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, ReportError
 from kvorum.core.recovery import Finisher, Pending, Urgency
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve
@@ -139,7 +141,8 @@ class IncompleteVolumes:
         """Remove a volume or a file; returns whether it existed."""
         if record.volume:
             try:
-                return await self._storages.volumes.remove(VolumeId.parse(record.volume))
+                permit = rules.scratch([Thing.of_volume(record.volume)])
+                return await self._storages.volumes.remove(VolumeId.parse(record.volume), permit)
             except VolumeNeeded as error:
                 if error.is_kept:  # somebody has attached the volume, or has reused its name
                     return False

@@ -23,10 +23,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
+from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar, final
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images import formats
@@ -286,12 +287,18 @@ class StorageKind(KindDeclaration, ABC):
         """
         return Need(self.id, data_bytes if self.is_sparse else size_bytes, self.is_sparse, replaces)
 
-    @abstractmethod
-    async def free(self, volume: VolumeId) -> bool:
+    @final
+    async def free(self, volume: VolumeId, permit: Permit) -> bool:
         """Remove a volume and its snapshots. Returns whether the volume existed.
 
         Raises ``StorageError`` if linked clones depend on the volume, or if a local QEMU is using the volume.
         """
+        permit.check(Thing.of_volume(volume))
+        return await self._free(volume)
+
+    @abstractmethod
+    async def _free(self, volume: VolumeId) -> bool:
+        """Implements ``free``. A kind calls this itself only for a volume that it has failed to create."""
 
     @abstractmethod
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:

@@ -7,7 +7,7 @@ Code outside this package reaches a disk only here::
         storages.volumes.writing(new, "a disk move") as target,
     ):
         await convert(source.path, source.format, target.as_target(is_zero=True))
-    await storages.volumes.remove(old)  # refuses if anybody needs the disk (see ``claims``)
+    await storages.volumes.remove(old, permit)  # refuses if anybody needs the disk (see ``claims``)
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from typing import Literal
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Signal
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import names
 from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded, frozen
@@ -376,12 +377,15 @@ class Volumes:
         if claims:
             raise VolumeNeeded(volume, claims)
 
-    async def remove(self, volume: VolumeId, *, releasing: str = "", insist: bool = False) -> bool:
+    async def remove(
+        self, volume: VolumeId, permit: Permit, *, releasing: str = "", insist: bool = False
+    ) -> bool:
         """Remove a volume and its snapshots. Returns whether the volume existed.
 
         This is the only place that removes a volume. It raises ``VolumeNeeded`` if anybody needs the disk,
         except the holder ``releasing``. With ``insist``, only the claims of ``Strength.USES`` count.
         """
+        permit.check(Thing.of_volume(volume))  # before a claimant learns that the volume may go
         async with self.opened.lock(Path(_Places(self._storage).of(volume))):  # nobody opens it meanwhile
             try:
                 await self.check_unneeded(volume, releasing=releasing, insist=insist)
@@ -390,7 +394,7 @@ class Volumes:
                     if all(claim.type == claimant.label for claim in error.claims):
                         await claimant.inherit(volume)
                 raise
-            existed = await self._storage(volume.storage).free(volume)
+            existed = await self._storage(volume.storage).free(volume, permit)
         self.changed.notify()
         if names.content(volume) == "backup":
             self.note_changed_backups(volume.storage)

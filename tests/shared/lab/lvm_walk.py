@@ -15,6 +15,7 @@ from pathlib import Path
 from threading import Event
 
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
@@ -115,15 +116,19 @@ async def thin_disks() -> None:
         assert read(source.path) == "first"
     assert not source.path.exists()
     with path.open("rb"):
-        await refused("in use", kind.rollback(disk, "one"))
-    await kind.rollback(disk, "one")
+        await refused("in use", kind.rollback(disk, "one", ANYTHING))
+    await kind.rollback(disk, "one", ANYTHING)
     assert (read(path), await kind.size(disk)) == ("first", 4 * MIB)
     moved = await kind.hand_over(disk, 101)
     assert await kind.snapshots(moved) == {"one", "two_b"}
     clone = await kind.clone(moved, "two_b", 102)
     base = await kind.make_base(clone)
     linked = await kind.clone(base, None, 103)
-    assert await kind.free(base) and await kind.free(moved) and not await kind.free(moved)
+    assert (
+        await kind.free(base, ANYTHING)
+        and await kind.free(moved, ANYTHING)
+        and not await kind.free(moved, ANYTHING)
+    )
     assert read(kind.path(linked)) == "second" and volumes() == {"data", "vm-103-disk-0"}
     assert [(row.volid, row.size) for row in kind.list_blocking()] == [(str(linked), 8 * MIB)]
 
@@ -139,7 +144,7 @@ async def thick_disks() -> None:
             assert guest.seek(0, os.SEEK_END) == 20 * MIB
         assert read(opened.path) == "mine"
     await refused("insufficient free space", kind.grow(disk, 1 << 30))
-    assert await kind.free(other) and volumes() == {disk.name}
+    assert await kind.free(other, ANYTHING) and volumes() == {disk.name}
     await refused("no volume group 'none'", storage("lvm", vgname="none").activate())
     await refused("has no thin pool 'data'", storage("lvmthin", thinpool="data").activate())
 
@@ -163,11 +168,11 @@ async def adoption() -> None:
     for volume, word in ((base, "template"), (clone, "template"), (disk, "later")):
         async with STORAGES.volumes.opened.using(kind, volume, "a test") as opened:
             assert read(opened.path) == word
-    await kind.rollback(disk, "clean")
+    await kind.rollback(disk, "clean", ANYTHING)
     assert read(kind.path(disk)) == "clean"
-    assert await kind.free(disk) and not await kind.free(VolumeId("s1", "vm-100-disk-2"))
-    await refused("is not a disk", kind.free(VolumeId("s1", "mine")))
-    await refused("qcow2", kind.free(VolumeId("s1", "vm-100-disk-1.qcow2")))
+    assert await kind.free(disk, ANYTHING) and not await kind.free(VolumeId("s1", "vm-100-disk-2"), ANYTHING)
+    await refused("is not a disk", kind.free(VolumeId("s1", "mine"), ANYTHING))
+    await refused("qcow2", kind.free(VolumeId("s1", "vm-100-disk-1.qcow2"), ANYTHING))
     assert {"mine", "nightly", "vm-100-disk-2", "vm-100-disk-1.qcow2"} < volumes()
 
 
@@ -180,9 +185,9 @@ async def thin_crashes() -> None:
     for changes in range(1, 4):
         write(kind.path(disk), "later")
         with crashing_after(changes):
-            await refused("power is off", kind.rollback(disk, "one"))
+            await refused("power is off", kind.rollback(disk, "one", ANYTHING))
         assert [row.volid for row in kind.list_blocking()] == [str(disk)]
-        await kind.rollback(disk, "one")
+        await kind.rollback(disk, "one", ANYTHING)
         assert read(kind.path(disk)) == "first" and len(volumes()) == 4
     new = kind.reassigned_name(disk, 101)
     for changes in range(1, 4):
@@ -197,7 +202,7 @@ async def thick_crashes() -> None:
     with crashing_after(1):
         await refused("power is off", kind.allocate(100, MIB))
     await refused("has not finished erasing", kind.activate_volume(disk))
-    assert await kind.free(disk) and await kind.allocate(100, MIB) == disk
+    assert await kind.free(disk, ANYTHING) and await kind.allocate(100, MIB) == disk
     for changes in (1, 2):
         with crashing_after(changes):
             await refused("power is off", kind.grow(disk, 12 * MIB))
@@ -265,7 +270,7 @@ async def other_node() -> None:
         await kind.activate()
     finally:
         sh("udevadm control --start-exec-queue")
-    assert await kind.free(await kind.allocate(100, MIB))
+    assert await kind.free(await kind.allocate(100, MIB), ANYTHING)
 
 
 async def guests_group() -> None:
@@ -291,8 +296,8 @@ async def guests_group() -> None:
         write(kind.path(other), "first")
         await kind.snapshot(other, "one")
         write(kind.path(other), "later")
-        await kind.rollback(other, "one")
-        assert read(kind.path(other)) == "first" and await kind.free(other)
+        await kind.rollback(other, "one", ANYTHING)
+        assert read(kind.path(other)) == "first" and await kind.free(other, ANYTHING)
         assert disk.name in Path(f"/etc/lvm/backup/{GROUP}").read_text()
         changes = Changes(Tools(), Path("/tmp/changes"))
         assert len(await changes.report("vg", "vg_name", *await changes.without_guests(STORE))) == 1
@@ -317,11 +322,11 @@ async def small_archive() -> None:
     before = set(folder.iterdir())
     for _ in range(3):
         await pool.snapshot(disk, "one")
-        await pool.delete_snapshot(disk, "one")
+        await pool.delete_snapshot(disk, "one", ANYTHING)
     assert set(folder.iterdir()) == before
     sh(f"""lvm lvcreate --snapshot --permission r --name snap_{disk.name}_old {GROUP}/{disk.name}
         lvm lvremove --force {GROUP}/snap_{disk.name}_old""")
-    await kind.free(thick)
+    await kind.free(thick, ANYTHING)
     assert archive.trim(folder, Event()) >= 2
     (copy,) = set(folder.iterdir()) - before
     sh(f"vgcfgrestore --yes --force --file {copy} {GROUP}")
@@ -393,7 +398,7 @@ async def thin_stamps() -> None:
         assert not await kind.is_unwritten(disk, stamp), change
         stamp = await kind.write_stamp(disk)
         assert await kind.is_unwritten(disk, stamp), change
-    await kind.free(disk)
+    await kind.free(disk, ANYTHING)
     await refused("does not exist", kind.is_unwritten(disk, stamp))
 
 
@@ -432,7 +437,7 @@ async def twenty_disks() -> None:
     nodes = [storage("lvm", Storages(STORE, Paths.system(), ()), shared="1") for _ in range(2)]
     disks = await asyncio.gather(*(nodes[number % 2].allocate(100, MIB) for number in range(20)))
     assert volumes() == {disk.name for disk in disks} and len(set(disks)) == 20
-    assert all(await asyncio.gather(*(nodes[0].free(disk) for disk in disks))) and not volumes()
+    assert all(await asyncio.gather(*(nodes[0].free(disk, ANYTHING) for disk in disks))) and not volumes()
 
 
 Path(f"/tmp/{GROUP}").write_bytes(b"old " * (24 * MIB))

@@ -21,6 +21,7 @@ from typing import Any
 import guests_world
 import msgspec
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 import kvorum
 from kvorum.core import features
@@ -232,7 +233,9 @@ async def before_the_failure(cluster: Cluster, n1: Client, n2: Client) -> None:
     (n2.root / "images" / n1.volume(100, "scsi0").name).read_bytes()
     await n1.write(100, 1)
     await n1.snapshots.take(100, "first", who=ROOT, log=LOG)  # this writes the header of the qcow2 disk
-    await n1.snapshots.delete(100, "first", who=ROOT, log=LOG)  # later, this would wait for n1's NFS 4 lease
+    await n1.snapshots.delete(
+        100, "first", ANYTHING, who=ROOT, log=LOG
+    )  # later, this would wait for n1's NFS 4 lease
     passed("another node reads, and the guest still writes")
 
     await second_writers_are_refused(cluster, n2)
@@ -258,8 +261,8 @@ async def a_stopped_guest_is_recovered(cluster: Cluster, n1: Client, n2: Client)
     await n2.snapshots.take(101, "stopped", who=ROOT, log=LOG)
     await n2.changes.grow(101, "scsi1", "+1M", who=ROOT)
     await n2.clones.make(CloneOptions(vmid=101, newid=111), who=ROOT, log=LOG)
-    await n2.snapshots.roll_back(101, "stopped", who=ROOT, log=LOG)
-    await n2.snapshots.delete(101, "stopped", who=ROOT, log=LOG)
+    await n2.snapshots.roll_back(101, "stopped", ANYTHING, who=ROOT, log=LOG)
+    await n2.snapshots.delete(101, "stopped", ANYTHING, who=ROOT, log=LOG)
     if not IS_SMB:
         await refused(n2.templates.make(101, who=ROOT, log=LOG), "another node still has a lock")
     await n2.start(101)
@@ -319,7 +322,7 @@ async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Cli
 
 
 async def disks_move(n2: Client) -> None:
-    await n2.snapshots.delete(100, "second", who=ROOT, log=LOG)
+    await n2.snapshots.delete(100, "second", ANYTHING, who=ROOT, log=LOG)
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
     for key in ("scsi0", "efidisk0"):
         old = n2.volume(100, key)

@@ -11,6 +11,7 @@ from typing import Any
 from unittest import mock
 
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -96,7 +97,7 @@ async def partitions(disk: str) -> None:
 
 async def use_storage(name: str) -> None:
     kind = services.get(Storages).get(name)
-    assert kind.entry.nodes == {"n1"} and await kind.free(await kind.allocate(100, 1 << 20))
+    assert kind.entry.nodes == {"n1"} and await kind.free(await kind.allocate(100, 1 << 20), ANYTHING)
     await store.write("storage.cfg", "dir: local\n\tpath /tmp/vz\n")
 
 

@@ -13,6 +13,8 @@ import sys
 import threading
 from pathlib import Path
 
+from permits import ANYTHING
+
 from kvorum.storage import StorageError
 from kvorum.storage.images.direct_io import supports_guest_direct_io
 from kvorum.storage.kinds.btrfs.storage import BtrfsStorage
@@ -55,15 +57,15 @@ async def snapshots(kind: Kind) -> None:
     write(path, "second")
     async with kind.reading(volume, "one") as source:
         assert read(source.path) == "first"
-    await kind.rollback(volume, "one")
+    await kind.rollback(volume, "one", ANYTHING)
     assert (read(path), await kind.size(volume)) == ("first", 5 * MIB)
     for name in ("two", "three", "four"):
         await kind.snapshot(volume, name)
     assert await kind.snapshots(volume) == {"one", "two", "three", "four"}
-    await kind.rollback(volume, "four")
-    await assert_refused("no snapshot 'five'", kind.rollback(volume, "five"))
+    await kind.rollback(volume, "four", ANYTHING)
+    await assert_refused("no snapshot 'five'", kind.rollback(volume, "five", ANYTHING))
     await assert_refused("can't be shrunk", kind.grow(volume, MIB))
-    assert await kind.free(volume) and not await kind.free(volume)
+    assert await kind.free(volume, ANYTHING) and not await kind.free(volume, ANYTHING)
     assert not path.exists()
 
 
@@ -77,13 +79,13 @@ async def names(kind: Kind) -> None:
         assert new == old and read(kind.path(new)) == "", read(kind.path(new))
         write(kind.path(new), f"new {attempt}")
         assert read(kind.path(handed_over)) == f"old {attempt}"
-        await kind.free(handed_over)
+        await kind.free(handed_over, ANYTHING)
         other = await kind.allocate(102, MIB)
         write(kind.path(other), "other")
         again = await kind.allocate(101, MIB, name=handed_over.name.rpartition("/")[2])
         assert read(kind.path(again)) == "" and read(kind.path(other)) == "other"
         for volume in (new, other, again):
-            await kind.free(volume)
+            await kind.free(volume, ANYTHING)
     assert kind.list_blocking() == []
 
 
@@ -100,9 +102,9 @@ async def templates(kind: Kind) -> None:
     assert listed == {str(base): (MIB, 100), str(clones[0]): (MIB, 101), str(clones[1]): (MIB, 101)}, listed
     if dependents := await kind.clones(base):
         assert set(dependents) == set(clones)
-        await assert_refused("these volumes need it", kind.free(base))
+        await assert_refused("these volumes need it", kind.free(base, ANYTHING))
     for disk in (*clones, base):
-        assert await kind.free(disk)
+        assert await kind.free(disk, ANYTHING)
 
 
 async def busy(kind: Kind) -> None:
@@ -111,7 +113,7 @@ async def busy(kind: Kind) -> None:
     descriptor = os.open(kind.path(volume), os.O_RDONLY)
     timer = threading.Timer(0.5, os.close, [descriptor])
     timer.start()
-    assert await kind.free(volume)
+    assert await kind.free(volume, ANYTHING)
     timer.join()
     volume = await kind.allocate(100, MIB)
     path = str(kind.path(volume))
@@ -120,10 +122,10 @@ async def busy(kind: Kind) -> None:
         [sys.executable, "-c", f"{script} print(flush=True); time.sleep(600)", path], stdout=subprocess.PIPE
     )
     assert holder.stdout and holder.stdout.readline()
-    await assert_refused("is in use by QEMU", kind.free(volume))
+    await assert_refused("is in use by QEMU", kind.free(volume, ANYTHING))
     holder.kill()
     holder.wait()
-    assert await kind.free(volume)
+    assert await kind.free(volume, ANYTHING)
 
 
 async def odd_sizes(kind: Kind) -> None:
@@ -133,7 +135,7 @@ async def odd_sizes(kind: Kind) -> None:
     assert size >= 540_672
     (row,) = kind.list_blocking(100)
     assert row.size == size and row.used >= 0
-    await kind.free(volume)
+    await kind.free(volume, ANYTHING)
 
 
 async def checksums(kind: Kind) -> None:
@@ -141,7 +143,7 @@ async def checksums(kind: Kind) -> None:
     volume = await kind.allocate(100, MIB)
     checksummed = kind.type == "btrfs" and kind.entry.options.get("nocow") != "1"
     assert supports_guest_direct_io(kind.path(volume), "raw") is not checksummed
-    await kind.free(volume)
+    await kind.free(volume, ANYTHING)
 
 
 async def main() -> None:

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 from guests_world import MemoryStore
 from images_world import ImagesWorld, copy_of, fails_at, image_io, moments_of, opened
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.errors import Conflict, OutcomeUnknown
@@ -112,11 +113,11 @@ async def take(world: World) -> None:
 
 
 async def roll_back(world: World) -> None:
-    await world.snapshots.roll_back(100, "one", who="root@pam", log=world.log)
+    await world.snapshots.roll_back(100, "one", ANYTHING, who="root@pam", log=world.log)
 
 
 async def delete(world: World) -> None:
-    await world.snapshots.delete(100, "two", who="root@pam", log=world.log)
+    await world.snapshots.delete(100, "two", ANYTHING, who="root@pam", log=world.log)
 
 
 STEPS: dict[str, Callable[[World], Awaitable[None]]] = {
@@ -233,7 +234,7 @@ async def test_a_snapshot_that_cant_be_deleted_leaves_the_guest_usable_and_is_de
         assert world.config().lock is None
         assert tree.snapshot(world.config(), "two").step is tree.Step.DELETE
         with pytest.raises(GuestError, match="is incomplete"):
-            await world.snapshots.roll_back(100, "two", who="root@pam", log=world.log)
+            await world.snapshots.roll_back(100, "two", ANYTHING, who="root@pam", log=world.log)
     await take(world)
     await world.next_daemon()
     await world.assert_sound()
@@ -251,7 +252,7 @@ async def test_with_force_a_snapshot_is_removed_even_if_a_disk_keeps_it(
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(operations, "delete_snapshot", stuck)
-        await world.snapshots.delete(100, "two", force=True, who="root@pam", log=world.log)
+        await world.snapshots.delete(100, "two", ANYTHING, force=True, who="root@pam", log=world.log)
     assert set(tree.snapshots(world.config())) == {"one"}
     assert not (world.images / "vm-100-state-two.raw").exists()
     assert [text for text in world.log.warnings if "can't be removed: the storage is away" in text]
@@ -300,8 +301,10 @@ async def test_a_disk_without_snapshot_support_is_refused_by_name_and_nothing_ch
 async def test_a_rollback_needs_an_existing_snapshot(prepared: World, tmp_path: Path) -> None:
     world = await copy_of(prepared, tmp_path / "world")
     with pytest.raises(GuestError, match="snapshot 'four' does not exist; VM 100 has: one, two"):
-        await world.snapshots.roll_back(100, "four", who="root@pam", log=world.log)
-    await world.node.storages.get("local").delete_snapshot(VolumeId("local", f"100/{DISKS[1]}"), "one")
+        await world.snapshots.roll_back(100, "four", ANYTHING, who="root@pam", log=world.log)
+    await world.node.storages.get("local").delete_snapshot(
+        VolumeId("local", f"100/{DISKS[1]}"), "one", ANYTHING
+    )
     before = world.text
     with pytest.raises(StorageError, match=r"disk-1.qcow2' has no snapshot 'one'"):
         await roll_back(world)
@@ -323,7 +326,7 @@ async def test_the_lock_of_a_failed_rollback_outlasts_the_clean_up_of_another_sn
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(operations, "apply_snapshot", stuck)
         with pytest.raises(GuestError, match=r"stays locked \(rollback\)"):
-            await world.snapshots.roll_back(100, "three", who="root@pam", log=world.log)
+            await world.snapshots.roll_back(100, "three", ANYTHING, who="root@pam", log=world.log)
     assert "one" not in tree.snapshots(world.config()) and world.config().lock == "rollback"
     await world.next_daemon()
     await world.assert_sound()

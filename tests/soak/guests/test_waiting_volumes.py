@@ -8,6 +8,7 @@ from pathlib import Path
 import guests_world
 import pytest
 from guests_world import World
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -69,7 +70,7 @@ async def test_pending_changes_migrate_to_another_node(world: World, pending_tex
         "a removal": "delete: scsi0",
     }[pending_text]
     if "new disk" not in pending_text:
-        await source_storage.free(VolumeId.parse(new))
+        await source_storage.free(VolumeId.parse(new), ANYTHING)
     await write(world, line, runs=runs)
     if "cloud" in pending_text:
         await (

@@ -16,6 +16,7 @@ import pytest
 from driven_clock import hurry
 from esxi_host import PASSWORD, Esxi
 from imports_world import World
+from permits import ANYTHING
 from sample_vmware import MIB, descriptor, drive, files_of, scattered, write_disk, write_snapshot, write_vm
 
 from kvorum.core.errors import KvorumError
@@ -90,7 +91,7 @@ async def test_a_host_lists_its_vms_and_is_not_changed_by_an_import(world: World
     assert world.settings()["scsi0"] == "other:100/vm-100-disk-0.raw,discard=on,size=8M"
     assert world.image("scsi0").stat().st_blocks * 512 < 3 * MIB
     with pytest.raises(KvorumError, match="changes nothing on an ESXi host"):
-        await world.node.storages.volumes.remove(VolumeId.parse(esxi.volume()))
+        await world.node.storages.volumes.remove(VolumeId.parse(esxi.volume()), ANYTHING)
     assert files_of(esxi.datastore) == before and not workers()
     assert esxi.control("requests").split().count("Login") == 2  # the storage's test, and the node's session
     assert PASSWORD in world.store.read("priv/storage/esx.pw").text

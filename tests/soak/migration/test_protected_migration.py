@@ -13,6 +13,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from guest_copies import mv
+from permits import ANYTHING
 from snapshot_histories import KINDS, Guest, add_kinds, tool
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -286,7 +287,7 @@ async def test_without_a_job_the_old_disks_stay_until_the_target_confirms_its_co
     await source.service(Recovery).finish_now(DaemonLog())
     assert await content(three_nodes, "n1", old) == guest.present
     with pytest.raises(VolumeNeeded, match="until node 'n2' confirms"):
-        await source.service(Storages).volumes.remove(VolumeId.parse(old))
+        await source.service(Storages).volumes.remove(VolumeId.parse(old), ANYTHING)
     if not target_has_disk:
         three_nodes.image("n2", three_nodes.config(100).disks["scsi0"].volume).unlink()
     await three_nodes["n2"].boot()

@@ -8,6 +8,7 @@ import threading
 
 import depth
 import pytest
+from permits import ANYTHING
 from replica_bytes import MIB, content, image, pattern, record, start, state, write
 from snapshot_histories import add_kinds
 from three_nodes import ThreeNodes, until
@@ -92,8 +93,8 @@ async def test_a_storage_that_has_gone_back_in_time_is_noticed(three_nodes: Thre
     first, second = record(cluster).points
     volume = VolumeId.parse(first.disks["scsi0"])
     kind = cluster["n2"].service(Storages).of(volume)
-    await kind.delete_snapshot(volume, second.snapshot)
-    await kind.rollback(volume, first.snapshot)
+    await kind.delete_snapshot(volume, second.snapshot, ANYTHING)
+    await kind.rollback(volume, first.snapshot, ANYTHING)
     await cluster["n2"].restart_daemon()
     await until(lambda: state(cluster).at == first.at)
 

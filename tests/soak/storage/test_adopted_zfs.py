@@ -6,6 +6,7 @@ from pathlib import Path
 
 import fake_zfs
 import pytest
+from permits import ANYTHING
 from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core.errors import KvorumError
@@ -109,5 +110,5 @@ async def test_a_newer_snapshot_does_not_keep_a_replica_from_its_restore_point(
     disk.write_bytes(b"half-written".rjust(1 << 20, b"\0"))
     zfs.run("snapshot", f"tank/vm-100-replica-0@{DAILY}")
     volumes = StorageVolumes(three_nodes["n1"].service(Storages), three_nodes.store)
-    await volumes.roll_back("tank:vm-100-replica-0", "replica-0123456789abcdef")
+    await volumes.roll_back("tank:vm-100-replica-0", "replica-0123456789abcdef", ANYTHING)
     assert disk.read_bytes() == point and zfs.snapshots("tank/vm-100-replica-0")[-1] == DAILY

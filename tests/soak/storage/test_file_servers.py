@@ -54,6 +54,7 @@ from kvorum.core.paths import Paths
 from kvorum.storage import Storages
 from kvorum.storage.kinds.network import directory
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 name, config = sys.argv[1:]
 DEADLINE_S = directory.CHECK_DEADLINE_S = 100.0  # an emulated processor is slow
@@ -95,7 +96,7 @@ async def main():
     while (await storages.state(entry, DEADLINE_S)).error:
         await asyncio.sleep(0.1)
     report["size"] = await kind.size(volume)
-    report["freed"] = await kind.free(volume)
+    report["freed"] = await kind.free(volume, ANYTHING)
     await store.write("storage.cfg", "dir: local\\n\\tpath /tmp\\n")
     await storages.release_mounts()
     while f" /mnt/pve/{name} " in Path("/proc/self/mountinfo").read_text():

@@ -194,6 +194,7 @@ from kvorum.core.paths import Paths
 from kvorum.storage import Storages
 from kvorum.storage.kinds.lvm import group
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 async def main(lun):
     store = MemoryStore()
@@ -219,7 +220,7 @@ async def main(lun):
             sh("tc qdisc delete dev lo root")
         assert await asyncio.to_thread(writer.wait) == 0
     assert data in Path(FILE).read_bytes()
-    assert await vms.size(disk) == 8 * MIB and await vms.free(disk)
+    assert await vms.size(disk) == 8 * MIB and await vms.free(disk, ANYTHING)
 
 asyncio.run(main(volume))
 """

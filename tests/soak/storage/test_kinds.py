@@ -21,6 +21,7 @@ from ceph_cluster import Ceph, running_ceph
 from fake_lvm import FakeLvm
 from file_server import FileServer
 from memory_store import MemoryStore
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -144,9 +145,9 @@ async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
     with pytest.raises(StorageError, match="can't be shrunk"):
         await kind.grow(volume, MIB)
     assert kind.list_blocking(101) == [] and kind.list_blocking(100, ("iso",)) == []
-    assert await kind.free(volume)
+    assert await kind.free(volume, ANYTHING)
     assert not await kind.exists(volume) and not path.exists() and kind.list_blocking() == []
-    assert not await kind.free(volume)
+    assert not await kind.free(volume, ANYTHING)
     with pytest.raises(StorageError, match="does not exist"):
         await kind.size(volume)
 
@@ -155,7 +156,7 @@ async def test_every_new_disk_has_a_mark_that_lasts(kind: StorageKind, source: P
     imported, new = await kind.import_disk(100, source), await kind.allocate(100, MIB)
     if kind.capabilities.snapshots_of(kind.format(new), small=True):
         await kind.snapshot(new, "one")
-        await kind.rollback(new, "one")
+        await kind.rollback(new, "one", ANYTHING)
     volumes = [await kind.make_base(imported), await kind.hand_over(new, 101)]
     if kind.capabilities.clones:
         volumes.append(await kind.clone(volumes[0], None, 102))
@@ -172,11 +173,11 @@ async def test_another_programs_disk_has_no_mark_and_is_no_tpm_state(
         patch.setattr(zfspool, "_MARK", "other:made")
         volume = await kind.import_disk(100, source)
     if kind.type == "rbd":
-        await kind.free(volume)
+        await kind.free(volume, ANYTHING)
         await operations.convert(source, "raw", ("-O", "raw", str(kind.path(volume))))
     if kind.capabilities.snapshots_of(kind.format(volume), small=True):
         await kind.snapshot(volume, "one")
-        await kind.rollback(volume, "one")
+        await kind.rollback(volume, "one", ANYTHING)
     if isinstance(kind, Activation):
         await kind.activate_volume(volume)
     assert not await kind.is_marked(volume)
@@ -193,7 +194,7 @@ async def test_numbering_starts_at_zero_fills_gaps_and_ignores_other_guests(
     assert ["disk-0" in volumes[0].name, "disk-1" in volumes[1].name, "disk-2" in volumes[2].name] == [
         True
     ] * 3
-    await kind.free(volumes[1])
+    await kind.free(volumes[1], ANYTHING)
     assert await kind.allocate(100, MIB) == volumes[1]
 
 
@@ -290,7 +291,7 @@ async def test_handing_a_disk_to_another_guest_can_be_repeated(kind: StorageKind
     volume = await kind.import_disk(100, source)
     other = await kind.allocate(101, MIB)
     free = await kind.allocate(102, MIB)
-    await kind.free(free)
+    await kind.free(free, ANYTHING)
     with pytest.raises(StorageError, match="already exists"):
         await kind.hand_over(volume, 101)
     assert kind.reassigned_name(volume, 102) == free
@@ -401,14 +402,14 @@ async def test_a_disk_can_be_rolled_back_to_a_snapshot_repeatedly(
     await kind.grow(volume, 2 * MIB)
     for byte in (2, 3):
         write(kind, volume, byte)
-        await kind.rollback(volume, "one")
+        await kind.rollback(volume, "one", ANYTHING)
         assert holds(kind, volume, 1) and await kind.size(volume) == MIB
     assert await kind.snapshots(volume) == {"one"}
     assert names(kind) == [volume.name]
     with pytest.raises(StorageError, match="already has a snapshot 'one'"):
         await kind.snapshot(volume, "one")
     with pytest.raises(StorageError, match="has no snapshot 'two'"):
-        await kind.rollback(volume, "two")
+        await kind.rollback(volume, "two", ANYTHING)
     with pytest.raises(ValueError, match="is not a snapshot name"):
         await kind.snapshot(volume, "a/../b")
 
@@ -425,10 +426,10 @@ async def test_a_rollback_to_an_older_snapshot_works_or_names_the_later_ones(
     except StorageError as error:
         assert "delete these first: two, three" in str(error)
         with pytest.raises(StorageError, match="two, three"):
-            await kind.rollback(volume, "one")
+            await kind.rollback(volume, "one", ANYTHING)
         for name in ("two", "three"):
-            assert await kind.delete_snapshot(volume, name)
-    await kind.rollback(volume, "one")
+            assert await kind.delete_snapshot(volume, name, ANYTHING)
+    await kind.rollback(volume, "one", ANYTHING)
     assert holds(kind, volume, 1)
 
 
@@ -439,10 +440,10 @@ async def test_deleting_a_snapshot_keeps_the_disk_and_freeing_the_disk_deletes_a
     write(kind, volume, 5)
     for name in ("one", "two"):
         await kind.snapshot(volume, name)
-    assert await kind.delete_snapshot(volume, "one")
-    assert not await kind.delete_snapshot(volume, "one")
+    assert await kind.delete_snapshot(volume, "one", ANYTHING)
+    assert not await kind.delete_snapshot(volume, "one", ANYTHING)
     assert await kind.snapshots(volume) == {"two"} and holds(kind, volume, 5)
-    await kind.free(volume)
+    await kind.free(volume, ANYTHING)
     again = await kind.allocate(100, MIB, with_snapshots)
     assert again == volume and await kind.snapshots(again) == frozenset()
     with pytest.raises(StorageError, match="does not exist"):
@@ -458,7 +459,7 @@ async def test_a_disk_keeps_its_snapshots_when_it_is_handed_to_another_guest(
     write(kind, volume, 2)
     moved = await kind.hand_over(volume, 101)
     assert await kind.snapshots(moved) == {"one"}
-    await kind.rollback(moved, "one")
+    await kind.rollback(moved, "one", ANYTHING)
     assert holds(kind, moved, 1)
 
 
@@ -471,7 +472,7 @@ async def test_a_snapshot_is_readable_while_the_disk_changes(kind: StorageKind, 
         async with kind.reading(volume, snapshot) as source:
             assert reads(source.path, source.format, byte, source.snapshot)
             assert names(kind) == [volume.name]
-    assert await kind.delete_snapshot(volume, "one")
+    assert await kind.delete_snapshot(volume, "one", ANYTHING)
     with pytest.raises(StorageError, match="no snapshot 'one'"):
         async with kind.reading(volume, "one"):
             pass
@@ -506,13 +507,13 @@ async def test_a_clone_has_its_bases_content_and_both_stay_independent(
     assert kind.parent(clone) == (base if linked else None)
     if linked:
         with pytest.raises(StorageError, match="these volumes need it"):
-            await kind.free(base)
+            await kind.free(base, ANYTHING)
     with pytest.raises(StorageError, match="can't be renamed"):
         await kind.hand_over(base, 102)
     moved = await kind.hand_over(clone, 102)
     assert holds(kind, moved, 8)
     for volume_id in (moved, second, base):
-        assert await kind.free(volume_id)
+        assert await kind.free(volume_id, ANYTHING)
     assert names(kind) == []
 
 

@@ -17,7 +17,7 @@ FILES = (
     SCRIPTS / "nas_failover.py",
     *(
         SCRIPTS.parent / f"{name}.py"
-        for name in ("guests_world", "built", "stand_ins", "command_lines", "memory_store")
+        for name in ("guests_world", "built", "stand_ins", "command_lines", "memory_store", "permits")
     ),
 )
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from permits import ANYTHING
 from three_nodes import ThreeNodes, until
 from vanishing_kind import VanishingStorage
 
@@ -134,7 +135,11 @@ async def test_a_restarted_daemon_counts_the_disks_again_and_deactivates_the_res
     assert await read(cluster, 100) == 7  # this opens and closes the disk
     assert active(cluster) == {"n1 thin:vm-100-disk-0"}
     with pytest.raises(StorageError, match="the running VM 100 has it open"):
-        await cluster["n1"].service(Storages).volumes.remove(VolumeId("thin", "vm-100-disk-0"), insist=True)
+        await (
+            cluster["n1"]
+            .service(Storages)
+            .volumes.remove(VolumeId("thin", "vm-100-disk-0"), ANYTHING, insist=True)
+        )
 
 
 @pytest.mark.parametrize("running", [True, False])

@@ -13,6 +13,7 @@ from unittest.mock import AsyncMock, Mock
 import guests_world
 import pytest
 from guests_world import MemoryStore, Node
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.errors import NoQuorum
@@ -300,7 +301,7 @@ async def test_a_hookscript_runs_for_a_rollback_with_memory(
     state = await node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-one.raw")
     text = SMALL + "hookscript: local:snippets/hook.sh\n"
     await configure(node, f"{text}\n[one]\n{text}vmstate: {state}\n")
-    await node.snapshots.roll_back(100, "one", who="root@pam", log=guests_world.Lines())
+    await node.snapshots.roll_back(100, "one", ANYTHING, who="root@pam", log=guests_world.Lines())
     assert node.manager.running(100) is not None
     assert phases.exists()
     assert phases.read_text().split() == ["pre-start", "post-start"]

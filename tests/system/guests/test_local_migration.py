@@ -17,6 +17,7 @@ import pytest
 from driven_clock import hurry
 from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.guest_errors import AgentAbsent, GuestError, MigrationFailed
@@ -263,7 +264,9 @@ async def test_a_template_with_linked_clones_does_not_migrate_but_one_without_do
         await world.migration().run()
     assert world.peers.calls == []
     await node.manager.registry.remove(101, "root@pam")
-    await node.storages.volumes.remove(VolumeId("local", "100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2"))
+    await node.storages.volumes.remove(
+        VolumeId("local", "100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2"), ANYTHING
+    )
     await world.migration().run()
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "template: 1" in file.text and "lock" not in file.text

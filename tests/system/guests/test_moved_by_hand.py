@@ -17,6 +17,7 @@ import pytest
 from driven_clock import hurry
 from guests_world import World
 from msgspec.structs import replace
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.guest_errors import MigrationFailed
@@ -153,7 +154,7 @@ async def test_no_disk_is_removed_while_a_qemu_has_it_open(world: World) -> None
     disk = await begin(world, "local")
     kind, volume = world.nodes["n1"].storages.get("local"), VolumeId("local", f"100/{disk.name}")
     with pytest.raises(StorageError, match=r"is in use by QEMU \(pid \d+\)"):
-        await kind.free(volume)
+        await kind.free(volume, ANYTHING)
     assert disk.exists()
     await world.nodes["n1"].manager.stop(100)
-    assert await kind.free(volume)
+    assert await kind.free(volume, ANYTHING)

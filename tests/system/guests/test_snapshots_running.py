@@ -15,6 +15,7 @@ import pytest
 from driven_clock import hurry
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
+from permits import ANYTHING
 
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_errors import AgentAbsent, GuestError, QmpError, QmpLost
@@ -169,7 +170,7 @@ async def test_the_state_of_a_tpm_is_copied_while_the_guest_is_paused(
     assert statuses == ["paused"] and world.qemu.status == "running"
     state.write_bytes(b"now, and longer")
     local, volume = world.node.storages.get("local"), VolumeId("local", "100/vm-100-disk-2.raw")
-    await local.rollback(volume, "one")
+    await local.rollback(volume, "one", ANYTHING)
     assert state.read_bytes() == b"then"
 
 
@@ -223,7 +224,7 @@ def _storage_deletes(patch: pytest.MonkeyPatch, qemu: Qemu) -> None:
         qemu.snapshots["drive-scsi" + volume.name[-7]].discard(name)
         return True
 
-    patch.setattr(directory.DirectoryStorage, "delete_snapshot", delete_snapshot)
+    patch.setattr(directory.DirectoryStorage, "_delete_snapshot", delete_snapshot)
 
 
 async def test_a_full_storage_under_the_memory_leaves_the_guest_running(tmp_path: Path) -> None:
@@ -328,7 +329,7 @@ async def test_a_running_guests_snapshot_is_deleted_by_its_qemu_together_with_it
     world: World,
 ) -> None:
     await world.take()
-    await world.node.snapshots.delete(100, "one", who="root@pam", log=world.log)
+    await world.node.snapshots.delete(100, "one", ANYTHING, who="root@pam", log=world.log)
     world.assert_sound()
     assert not tree.snapshots(world.config) and world.volumes() == set()
 

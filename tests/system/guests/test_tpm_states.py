@@ -10,6 +10,7 @@ from pathlib import Path
 import guests_world
 import pytest
 from guests_world import World
+from permits import ANYTHING
 from three_nodes import ThreeNodes
 from tpm_secret import SECRET, secret_at, state_with_secret
 
@@ -75,7 +76,7 @@ async def test_a_snapshot_from_before_the_conversion_has_the_secret(world: World
     await node.snapshots.take(100, "before", who=ROOT, log=world.log)
     subprocess.run(["qemu-io", "-c", "write -z 0 4M", old], check=True, capture_output=True)
     await boot(world)
-    await node.snapshots.roll_back(100, "before", who=ROOT, log=world.log)
+    await node.snapshots.roll_back(100, "before", ANYTHING, who=ROOT, log=world.log)
     await boot(world)
     assert secret_in(world) == SECRET
 

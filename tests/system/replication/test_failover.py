@@ -12,6 +12,7 @@ import guests_world
 import pytest
 from driven_clock import hurry
 from guests_world import World
+from permits import ANYTHING
 from replication_world import KEYS, MIB, UUID, DirectPeers, Replication
 from skips import require_qemu
 
@@ -224,7 +225,9 @@ async def test_earlier_restore_points_become_snapshots_of_the_guest(
     config = lost.node.manager.registry.config(100)
     assert tree.snapshots(config).keys() == {point.snapshot for point in points}
     for point, byte in zip(points, (0, 7), strict=True):
-        await lost.node.snapshots.roll_back(100, point.snapshot, who="root@pam", log=lost.replication.log)
+        await lost.node.snapshots.roll_back(
+            100, point.snapshot, ANYTHING, who="root@pam", log=lost.replication.log
+        )
         assert reads(lost, byte, at_mib=9)
 
 
@@ -258,7 +261,7 @@ async def test_an_inherited_snapshot_leaves_a_shared_disk_out_and_can_be_rolled_
     snapshot = lost.replication.replica().points[0].snapshot
     await lost.take_over()
     await lost.settle()
-    await node.snapshots.roll_back(100, snapshot, who="root@pam", log=lost.replication.log)
+    await node.snapshots.roll_back(100, snapshot, ANYTHING, who="root@pam", log=lost.replication.log)
     assert reads(lost, 0, at_mib=9)
     assert [disk.volume for disk in node.manager.registry.config(100).unused.values()] == [shared]
 
@@ -447,9 +450,9 @@ async def test_an_image_that_gives_no_answer_does_not_count_as_one_without_snaps
         await volumes.snapshots(str(volume))
     assert kind.path(volume).exists()
     kind.path(volume).write_bytes(b"")  # as after a crash during its creation
-    await volumes.free(str(volume), "100-0")
+    await volumes.free(str(volume), "100-0", ANYTHING)
     assert not kind.path(volume).exists()
-    await volumes.free(str(volume), "100-0")
+    await volumes.free(str(volume), "100-0", ANYTHING)
 
 
 async def test_a_replica_that_is_being_read_delays_no_failover_and_is_removed_later(lost: LostNode) -> None:
@@ -506,7 +509,7 @@ async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
     names = [point.snapshot for point in points[lost_count:]]
     assert tree.snapshots(node.manager.registry.config(100)).keys() == {*names}
     for byte, name in enumerate(names, lost_count):
-        await node.snapshots.roll_back(100, name, who="root@pam", log=lost.replication.log)
+        await node.snapshots.roll_back(100, name, ANYTHING, who="root@pam", log=lost.replication.log)
         volume = node.manager.registry.config(100).disks["tpmstate0"].volume
         assert node.storages.of(volume).path(volume).read_bytes() == bytes([byte + 1]) * 4 * MIB
 

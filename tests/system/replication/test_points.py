@@ -10,6 +10,7 @@ import guests_world
 import pytest
 from guests_world import World
 from msgspec.structs import replace
+from permits import ANYTHING
 from replication_world import KEYS, MIB, UUID, Replication
 from skips import require_qemu
 from three_nodes import until
@@ -97,7 +98,7 @@ def rollback(replication: Replication) -> Rollback:
 
 async def go_back(replication: Replication, id: str) -> None:
     job = jobs(replication.source.store)["100-0"]
-    await rollback(replication).run(job, id, who="root@pam", log=replication.log)
+    await rollback(replication).run(job, id, ANYTHING, who="root@pam", log=replication.log)
 
 
 def byte(replication: Replication, key: str, at_mib: int, node: str = "n1", vmid: int = 100) -> int:

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import pytest
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -37,7 +38,7 @@ async def test_numbers_are_given_from_zero_and_gaps_are_filled(storage: Director
     assert [v.name for v in volumes] == [
         "100/vm-100-disk-0.qcow2", "100/vm-100-disk-1.raw", "100/vm-100-disk-2.qcow2",
     ]  # fmt: skip
-    await storage.free(volumes[1])
+    await storage.free(volumes[1], ANYTHING)
     assert (await storage.allocate(100, 1 << 20, "qcow2")).name == "100/vm-100-disk-1.qcow2"
     assert [v.size for v in storage.list_blocking(100)] == [1 << 20] * 3
 
@@ -117,7 +118,7 @@ async def test_an_image_whose_end_is_missing_is_refused(
     subprocess.run(["qemu-img", "convert", "-f", "raw", "-O", format, raw, source], check=True)
     volume = await storage.import_disk(100, source, "raw")
     assert storage.path(volume).read_bytes().rstrip(b"\0") == raw.read_bytes().rstrip(b"\0")
-    await storage.free(volume)
+    await storage.free(volume, ANYTHING)
     os.truncate(source, 1_500_000)
     with pytest.raises(NotADiskImage, match=r"has only 1500000 of at least \d+ bytes; copy or download"):
         await storage.import_disk(100, source, "raw")
@@ -171,13 +172,13 @@ async def test_a_backup_keeps_notes_and_a_protected_one_stays(tmp_path: Path) ->
     (listed,) = storage.list_blocking()
     assert (listed.volid, listed.notes, listed.protected) == (str(volume), "before the upgrade\nto 13", True)
     with pytest.raises(StorageError, match="is protected"):
-        await storage.free(volume)
+        await storage.free(volume, ANYTHING)
     result = Verification(state="ok", time=1_773_435_604, text="its guest agent answered")
     await storage.save_verification(volume, result)
     assert [backup.verification for backup in storage.list_blocking()] == [result]
     await storage.annotate(volume, None, False)
     assert storage.list_blocking()[0].notes == "before the upgrade\nto 13", "what is not given stays"
-    await storage.free(volume)
+    await storage.free(volume, ANYTHING)
     assert files(storage) == [] and storage.list_blocking() == []
 
 
@@ -214,9 +215,9 @@ async def test_returned_names_are_synced_to_disk(
     assert synced[folder] == ["base-100-disk-0.qcow2", "vm-100-disk-1.raw"]
     clone = await storage.clone(base, None, 101)
     assert synced[storage.root / "images/101"] == ["vm-101-disk-0.qcow2"]
-    await storage.free(raw_volume)
+    await storage.free(raw_volume, ANYTHING)
     assert synced[folder] == ["base-100-disk-0.qcow2"]
-    await storage.free(clone)
+    await storage.free(clone, ANYTHING)
 
 
 async def test_a_backup_is_listed_with_the_guest_and_the_time_of_its_name(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -66,7 +67,7 @@ async def test_a_rollback_restores_a_disks_content(storage: DirectoryStorage) ->
     write(storage, volume, 3)
     assert await storage.snapshots(volume) == {"one", "two"}
     for name, byte in (("one", 1), ("two", 2), ("one", 1)):
-        await storage.rollback(volume, name)
+        await storage.rollback(volume, name, ANYTHING)
         assert holds(storage, volume, byte)
 
 
@@ -74,7 +75,7 @@ async def test_a_disk_that_has_grown_gets_its_size_back(storage: DirectoryStorag
     volume = await storage.allocate(100, SIZE, "qcow2")
     await storage.snapshot(volume, "small")
     await storage.grow(volume, 2 * SIZE)
-    await storage.rollback(volume, "small")
+    await storage.rollback(volume, "small", ANYTHING)
     assert await storage.size(volume) == SIZE
 
 
@@ -83,11 +84,11 @@ async def test_deleting_a_snapshot_in_the_middle_keeps_the_others(storage: Direc
     for byte, name in enumerate(("one", "two", "three"), 1):
         write(storage, volume, byte)
         await storage.snapshot(volume, name)
-    assert await storage.delete_snapshot(volume, "two")
-    assert not await storage.delete_snapshot(volume, "two")
+    assert await storage.delete_snapshot(volume, "two", ANYTHING)
+    assert not await storage.delete_snapshot(volume, "two", ANYTHING)
     assert await storage.snapshots(volume) == {"one", "three"}
     for name, byte in (("three", 3), ("one", 1)):
-        await storage.rollback(volume, name)
+        await storage.rollback(volume, name, ANYTHING)
         assert holds(storage, volume, byte)
     subprocess.run(["qemu-img", "check", "-q", storage.path(volume)], check=True)
 
@@ -98,7 +99,7 @@ async def test_a_second_snapshot_of_a_name_and_a_missing_one_are_refused(storage
     with pytest.raises(StorageError, match="already has a snapshot 'one'"):
         await storage.snapshot(volume, "one")
     with pytest.raises(StorageError, match="has no snapshot 'two'"):
-        await storage.rollback(volume, "two")
+        await storage.rollback(volume, "two", ANYTHING)
     with pytest.raises(StorageError, match="has no snapshot 'two'"):
         await storage.check_rollback(volume, "two")
 
@@ -155,10 +156,10 @@ async def test_a_base_is_removed_only_after_its_clones(storage: DirectoryStorage
     with pytest.raises(
         StorageError, match=r"these volumes need it.*vm-101-disk-0.*vm-101-disk-1.*vm-102-disk-0"
     ):
-        await storage.free(base)
+        await storage.free(base, ANYTHING)
     for clone in clones:
-        assert await storage.free(clone)
-    assert await storage.free(base)
+        assert await storage.free(clone, ANYTHING)
+    assert await storage.free(base, ANYTHING)
     assert not list((storage.root / "images").iterdir())
 
 
@@ -240,8 +241,8 @@ async def test_a_copy_of_a_clone_is_independent(storage: DirectoryStorage) -> No
     base = await base_of(storage)
     clone = await storage.clone(base, None, 101)
     full_copy = await copied(storage, clone)
-    await storage.free(clone)
-    await storage.free(base)
+    await storage.free(clone, ANYTHING)
+    await storage.free(base, ANYTHING)
     assert holds(storage, full_copy, 7)
 
 

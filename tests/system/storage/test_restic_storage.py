@@ -8,6 +8,7 @@ import threading
 
 import pytest
 from driven_clock import hurry
+from permits import ANYTHING
 from restic_repository import PASSWORD, create_repository, lock, needs_restic
 from storage_api import World
 
@@ -105,7 +106,7 @@ async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind
     await kind.annotate(VOLUME, "--a, b\n€", True)
     await kind.save_verification(VOLUME, result := Verification(state="ok", time=1, text="it booted"))
     with pytest.raises(StorageError, match="is protected"):
-        await kind.free(VOLUME)
+        await kind.free(VOLUME, ANYTHING)
     with pytest.raises(StorageError, match="shorten them"):
         await kind.annotate(VOLUME, "€" * 3000, None)
     [backup] = await world.storages.content("vault", 100)

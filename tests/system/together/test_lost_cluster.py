@@ -16,6 +16,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from backup_server import backup_server
 from memory_store import MemoryStore
+from permits import ANYTHING
 from restic_repository import PASSWORD, create_repository, needs_restic
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -318,7 +319,7 @@ async def test_the_plan_has_doubts_and_a_waiting_guest_loses_nothing(three_nodes
         await new.store.write("nodes/n1/qemu-server/100.conf", "name: other\n")
         await new.run("POST", f"{PATH}/restore", request | {"yes": 1})
         with pytest.raises(KvorumError, match="survived the cluster's loss"):
-            await new["n1"].service(Storages).volumes.remove(survivor)
+            await new["n1"].service(Storages).volumes.remove(survivor, ANYTHING)
         await new.run("POST", f"{PATH}/release")
         await new.run("POST", VZDUMP, job)
         assert archive.name in str(await new.call("GET", PATH))

@@ -16,6 +16,7 @@ import pytest
 from guests_world import MemoryStore, Node
 from hypothesis import given
 from hypothesis import strategies as st
+from permits import ANYTHING
 from skips import require_qemu
 
 from kvorum.core.guest_errors import GuestError
@@ -402,7 +403,7 @@ async def test_a_lost_drive_is_made_again_at_the_start(node: Node) -> None:
     await change(node, {"ide2": "local:cloudinit"})
     await node.manager.start(100)
     await node.manager.stop(100)
-    await node.storages.get("local").free(own_volumes(config(node))[0])
+    await node.storages.get("local").free(own_volumes(config(node))[0], ANYTHING)
     await node.manager.start(100)
     assert "/meta-data" in on_disk(node)
 

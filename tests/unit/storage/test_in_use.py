@@ -30,7 +30,7 @@ async def test_a_cancelled_removal_waits_for_zfs(tmp_path: Path) -> None:
     began, may_end = threading.Event(), threading.Event()
     pool = Mock(clones=AsyncMock(return_value=()), path=lambda volume: tmp_path / "none")
     pool._datasets.destroy = lambda dataset: (began.set(), may_end.wait(60))
-    removal = asyncio.create_task(zfspool.ZfsPoolStorage.free(pool, Mock()))
+    removal = asyncio.create_task(zfspool.ZfsPoolStorage._free(pool, Mock()))
     await asyncio.to_thread(began.wait, 60)
     removal.cancel()
     ended, _ = await asyncio.wait([removal], timeout=0.1)

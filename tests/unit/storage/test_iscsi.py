@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from fake_iscsi import LUN, MIB, TARGET, WWID, FakeTarget
+from permits import ANYTHING
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageConfig, StorageError
@@ -108,6 +109,6 @@ async def test_a_missing_package_is_named(tmp_path: Path, monkeypatch: pytest.Mo
 async def test_luns_are_neither_made_nor_grown_nor_freed(target: FakeTarget) -> None:
     with pytest.raises(StorageError, match="iSCSI server"):
         Allocation.of(storage())
-    for work in (storage().grow(VOLUME, 8 * MIB), storage().free(VOLUME)):
+    for work in (storage().grow(VOLUME, 8 * MIB), storage().free(VOLUME, ANYTHING)):
         with pytest.raises(StorageError, match="iSCSI server"):
             await work

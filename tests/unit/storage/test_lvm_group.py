@@ -13,6 +13,7 @@ from fake_lvm import FakeLvm
 from lvm_facts import plain_group
 from memory_store import MemoryStore
 from patient_loop import fast_forward
+from permits import ANYTHING
 
 from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
@@ -247,7 +248,7 @@ async def test_a_disk_that_any_program_has_open_is_not_erased(
     ):
         user.write(b"data")
         with pytest.raises(StorageError, match="in use"):
-            await kind.free(disk)
+            await kind.free(disk, ANYTHING)
         assert extents.read(4) == b"data"
         execute = commands.execute
 
@@ -257,7 +258,7 @@ async def test_a_disk_that_any_program_has_open_is_not_erased(
             return answer
 
         monkeypatch.setattr(commands, "execute", after_a_short_probe)
-        assert await kind.free(disk)
+        assert await kind.free(disk, ANYTHING)
         extents.seek(0)
         assert extents.read(4) == bytes(4)
 
@@ -304,4 +305,4 @@ async def test_a_pool_with_nearly_full_metadata_gets_nothing_new_but_can_be_empt
     for operation in (kind.allocate(101, 1), kind.snapshot(disk, "two"), kind.clone(disk, "one", 101)):
         with pytest.raises(StorageError, match="the metadata of thin pool 'pve/data' is 90 % full"):
             await operation
-    assert await kind.delete_snapshot(disk, "one") and await kind.free(disk)
+    assert await kind.delete_snapshot(disk, "one", ANYTHING) and await kind.free(disk, ANYTHING)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from fake_lvm import MIB, FakeLvm
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 from kvorum.core.paths import Paths
 from kvorum.storage import StorageError, StorageKind, Storages, service
@@ -58,7 +59,7 @@ async def test_a_guest_s_group_neither_blocks_nor_replaces_the_storage_s(
     moved = await kind.hand_over(disk, 101)
     with lvm.unplugged("pve"), pytest.raises(StorageError, match=r"only volume group 'pve' .* guest's disk"):
         await kind.allocate(102, 1)
-    assert kind.path(moved).read_bytes().rstrip(b"\0") == b"mine" and await kind.free(moved)
+    assert kind.path(moved).read_bytes().rstrip(b"\0") == b"mine" and await kind.free(moved, ANYTHING)
 
 
 async def test_a_group_that_appears_between_the_report_and_the_change_fails_nothing(
@@ -139,8 +140,8 @@ async def test_only_the_removal_of_a_disk_is_archived(
     disk = await kind.allocate(100, 1)
     for name in ("one", "two"):
         await kind.snapshot(disk, name)
-    await kind.delete_snapshot(disk, "one")
-    await kind.free(disk)
+    await kind.delete_snapshot(disk, "one", ANYTHING)
+    await kind.free(disk, ANYTHING)
     assert lvm.archived == ["lvremove pve/vm-100-disk-0"]
 
 

@@ -12,6 +12,7 @@ import pytest
 from driven_clock import hurry
 from file_server import FileServer
 from memory_store import MemoryStore
+from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
@@ -231,7 +232,7 @@ async def test_commands_fail_at_once_while_the_server_is_silent_and_go_on_after(
     for work in (
         kind.activate(),
         kind.allocate(100, MIB),
-        kind.free(volume),
+        kind.free(volume, ANYTHING),
         kind.size(volume),
         kind.snapshots(volume),
         asyncio.to_thread(kind.list_blocking),
@@ -311,7 +312,7 @@ async def test_files_are_accessed_in_a_process_of_their_own(server: FileServer, 
         assert source.path == kind.path(volume)
     with pytest.raises(StorageError, match="already exists"):
         await kind.allocate(100, MIB, "qcow2", "vm-100-disk-0")
-    assert await kind.free(volume)
+    assert await kind.free(volume, ANYTHING)
 
 
 async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_removed_later(

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from backup_server import PASSWORD, SECRET, TOKEN, USER, BackupServer, Snapshot, backup_server
+from permits import ANYTHING
 from retention_marks import kept
 from storage_api import ROUTER, World
 
@@ -177,9 +178,13 @@ async def test_notes_protection_and_test_results_are_kept_on_the_server(
     details = await call(world, "GET", f"{CONTENT}/{volume}")
     assert (details["notes"], details["verification"]) == ("one\ntwo", result)
     with pytest.raises(StorageError, match="is protected; remove its protection first"):
-        await kind.free(volume)
+        await kind.free(volume, ANYTHING)
     await call(world, "PUT", f"{CONTENT}/{volume}", {"protected": 0})
-    assert (await kind.free(volume), await kind.free(volume), server.snapshots) == (True, False, {})
+    assert (await kind.free(volume, ANYTHING), await kind.free(volume, ANYTHING), server.snapshots) == (
+        True,
+        False,
+        {},
+    )
 
 
 async def test_a_silent_server_is_remembered_and_occupies_no_shared_thread(

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from permits import ANYTHING
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError
@@ -118,7 +119,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
     await kind.make_base(volume)
     async with kind.reading(volume, "one") as source:
         last = source.path.name
-    await kind.free(volume)
+    await kind.free(volume, ANYTHING)
     await kind.activate_volume(volume)
     removal = "no vm-100-disk-0"
     assert waited == [removal, "vm-101-disk-0", removal, "base-100-disk-0", last, removal, "vm-100-disk-0"]
@@ -162,7 +163,7 @@ async def test_only_the_zvols_of_vms_are_listed_and_no_file_system_is_removed(
     ]  # fmt: skip
     for name, refusal in (("vm-101-files", "is a ZFS file system"), ("subvol-201-disk-0", "is not a volume")):
         with pytest.raises(StorageError, match=refusal):
-            await kind.free(VolumeId("s1", name))
+            await kind.free(VolumeId("s1", name), ANYTHING)
     assert "destroy" not in (answer_file / "calls").read_text()
 
 

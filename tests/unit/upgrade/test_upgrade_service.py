@@ -8,6 +8,7 @@ from built import daemon_in
 from driven_clock import hurry
 from memory_store import MemoryStore
 from msgspec.structs import replace
+from permits import ANYTHING
 
 import kvorum
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
@@ -123,7 +124,7 @@ async def test_the_old_disks_of_a_failover_are_protected_before_and_after_the_mi
     services = daemon_in(tmp_path, store, lazy=True).services
     for _ in ("before", "after"):
         with pytest.raises(VolumeNeeded, match="failover"):
-            await services.get(Storages).volumes.remove(VolumeId.parse(DISK))
+            await services.get(Storages).volumes.remove(VolumeId.parse(DISK), ANYTHING)
         await services.get(Upgrade).migrate_store()
     assert image.exists()
 

@@ -12,7 +12,7 @@ from pydantic import Field
 
 from kvorum.backup.places import retention
 from kvorum.backup.places.model import Copy, Place
-from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.places.pruner import Pruner, expired_copies
 from kvorum.backup.places.retention import Side
 from kvorum.core.errors import ParameterError
 from kvorum.interface import (
@@ -92,14 +92,16 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
-        for row, copy in await _marked(ctx, p, rules, rights.BACKUP):
+        marked = await _marked(ctx, p, rules, rights.BACKUP)
+        permit = expired_copies(copy for _, copy in marked if copy is not None)
+        for row, copy in marked:
             if copy is not None and pruner.is_being_read(copy):
                 log.line(f"{'keep':<9} {row['volid']} (its files are being read)")
                 continue
             log.line(f"{row['mark']:<9} {row['volid']}")
             try:
                 if copy is not None:
-                    await pruner.remove(copy)
+                    await pruner.remove(copy, permit)
             except StorageError as error:
                 log.warn(f"could not remove '{row['volid']}': {error}")
         await pruner.reclaim(Place(p.storage, ctx.store.node), log)

@@ -24,6 +24,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import Storages, prune
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.remote import Report, report
@@ -74,7 +76,8 @@ async def prune_copy(ctx: Context, p: ExpiredCopy) -> None:
     """Remove a backup that a job's retention no longer keeps."""
     if prune.parse_backup_name(p.volume) is None:
         raise ParameterError({"volume": f"'{p.volume}' is not a backup; write STORAGE:backup/FILE"})
-    await ctx.service(Storages).volumes.remove(VolumeId.parse(p.volume))
+    permit = rules.named([Thing.of_volume(p.volume)])
+    await ctx.service(Storages).volumes.remove(VolumeId.parse(p.volume), permit)
 
 
 @method("POST", f"{PATH}/reclaim", permission=NodeOnly(), where=Where.NODE, protected=True)

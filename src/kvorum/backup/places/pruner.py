@@ -17,6 +17,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.interface import Peers, TaskLog
+from kvorum.keep import rules as keep_rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import StorageError, Storages, Volume, pins, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.identities import ORIGINAL
@@ -28,6 +30,12 @@ from kvorum.store import Store
 def ready_nodes(store: Store) -> set[str]:
     """Returns the nodes that can take, list and remove copies now."""
     return {store.node, *store.membership.online}
+
+
+def expired_copies(copies: Iterable[Copy]) -> Permit:
+    """Returns the permit for the copies that a retention has given up."""
+    things = {each: Thing.of_volume(each.name) for each in copies}
+    return keep_rules.expired(things.values(), kept=(things[each] for each in things if each.is_pinned))
 
 
 class Pruner:
@@ -46,10 +54,11 @@ class Pruner:
         readers = self._storages.volumes.backup_readers
         return bool(readers.node_of(VolumeId.parse(copy.name), copy.place.node))
 
-    async def remove(self, copy: Copy) -> None:
+    async def remove(self, copy: Copy, permit: Permit) -> None:
         """Remove a copy. ``reclaim`` frees its space."""
+        permit.check(Thing.of_volume(copy.name))  # another node takes the call for its permit
         if copy.place.node == self._store.node:
-            await self._storages.volumes.remove(VolumeId.parse(copy.name))
+            await self._storages.volumes.remove(VolumeId.parse(copy.name), permit)
         else:
             await self._call(copy.place, "DELETE", {"volume": copy.name})
 
@@ -79,14 +88,16 @@ class Pruner:
         found = await asyncio.gather(*(self._of_guest(places, subject, first) for places, _ in scopes))
         sides = [Side(copies, rules) for copies, (_, rules) in zip(found, scopes, strict=True)]
         coming, removed = datetime.datetime.fromtimestamp(time.time()) if beforehand else None, 0
-        for copy in retention.expired(sides, keeps_tested=options.keeps_tested, coming=coming):
+        expired = retention.expired(sides, keeps_tested=options.keeps_tested, coming=coming)
+        permit = expired_copies(expired)
+        for copy in expired:
             where = f" on {copy.place.node}" * (copy.place.node != first.node)
             if self.is_being_read(copy):
                 log.line(f"keeping backup '{copy.name}'{where} for now, because its files are being read")
                 continue
             log.line(f"removing backup '{copy.name}'{where}")
             try:
-                await self.remove(copy)
+                await self.remove(copy, permit)
                 removed += 1
             except KvorumError as error:
                 if beforehand:

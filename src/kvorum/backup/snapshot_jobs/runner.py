@@ -29,6 +29,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import ROOT, TaskLog, Work
+from kvorum.keep import rules as keep_rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.store import restore_marker
@@ -271,8 +273,12 @@ class SnapshotJobs(Participant):
             return retention.expired(config, job, rules)
 
         while unwanted(self._registry.config(vmid)):
-            for name in unwanted(await self._free_guest(vmid))[:1]:
-                await self._snapshots.delete(vmid, name, who=who, log=log)
+            config = await self._free_guest(vmid)
+            others = tree.snapshots(config).keys() - {each.name for each in retention.of_job(config, job)}
+            for name in unwanted(config)[:1]:
+                kept = (Thing.of_state(vmid, each) for each in others)
+                permit = keep_rules.expired([Thing.of_state(vmid, name)], kept=kept)
+                await self._snapshots.delete(vmid, name, permit, who=who, log=log)
 
     async def _free_guest(self, vmid: int) -> GuestConfig:
         """Returns the configuration of a guest that is not busy. Raises ``GuestLocked`` for any other.

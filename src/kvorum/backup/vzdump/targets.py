@@ -22,6 +22,8 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.errors import NoSpace
@@ -229,7 +231,7 @@ class _Server(Target):
         if row is None or row.label is None or row.label.point != point:
             return
         try:
-            await self.storages.volumes.remove(volume)
+            await self.storages.volumes.remove(volume, rules.scratch([Thing.of_volume(volume)]))
         except StorageError as refusal:
             log.warn(f"'{volume}' has failed its check, but stays on the server: {refusal}")
             with contextlib.suppress(StorageError):

@@ -11,6 +11,8 @@ from pathlib import Path
 from kvorum.blocks import storage_daemon
 from kvorum.core import durable, transfer_ports
 from kvorum.core.guest_errors import GuestError
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.operations.migration.request import Answer, Change
 from kvorum.operations.migration.session import Session
 from kvorum.qemu import secret
@@ -28,12 +30,13 @@ async def change(storages: Storages, session: Session, wanted: Change, address: 
         raise GuestError(f"{request.label}: {wanted.key} is not migrated with snapshots")
     await stack.aclose()
     kind = storages.of(volume := session.volumes[wanted.key])
+    permit = rules.scratch([Thing.of_volume(volume)])  # the migration has made the volume
     if wanted.take:
         await Snapshots.of(kind).snapshot(volume, wanted.take)
     if wanted.roll_back:
-        await Snapshots.of(kind).rollback(volume, wanted.roll_back)
+        await Snapshots.of(kind).rollback(volume, wanted.roll_back, permit)
     if wanted.delete:
-        await Snapshots.of(kind).delete_snapshot(volume, wanted.delete)
+        await Snapshots.of(kind).delete_snapshot(volume, wanted.delete, permit)
     if wanted.size > await kind.size(volume):
         await GuestDisks.of(kind).grow(volume, wanted.size)
     if not wanted.serve:

@@ -23,6 +23,8 @@ from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Node
 from kvorum.guests.vm_config import VmConfig
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history_receiver, network, processors
 from kvorum.operations.migration.request import (
@@ -145,8 +147,11 @@ class Preparation:
                 await self._clear(volume)
         except KvorumError as error:
             session.warnings.append(f"the earlier replicas in '{volume}' can't be copied: {error}")
+            permit = rules.scratch(Thing.of_volume(session.volumes[disk.key]) for disk in seeded)
             for disk in seeded:
-                await self._storages.volumes.remove(session.volumes[disk.key], releasing=request.token)
+                await self._storages.volumes.remove(
+                    session.volumes[disk.key], permit, releasing=request.token
+                )
                 session.volumes[disk.key] = await self._allocate(session, disk)
             return []
         return [disk.key for disk in seeded]

@@ -34,6 +34,8 @@ from kvorum.core.waiting import until_first
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import lock_of, path_on
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import arrival, history_receiver
 from kvorum.operations.migration.arrival import Ending
@@ -620,8 +622,9 @@ class Incoming:
                 continue  # the copy existed before, and the next replication updates it
             if source_has_disks:
                 with contextlib.suppress(KvorumError):
+                    permit = rules.scratch([Thing.of_volume(volume)])
                     await self._storages.volumes.remove(
-                        volume, releasing=session.request.token, insist=insist
+                        volume, permit, releasing=session.request.token, insist=insist
                     )
             else:
                 source = session.request.source

@@ -15,6 +15,8 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Pending
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import Storages
 from kvorum.storage.roles.snapshots import Snapshots
 
@@ -47,9 +49,10 @@ class PointSnapshots:
                 await self._intents.finish_one(intent, record, self._remove)
 
     async def _remove(self, record: Record) -> None:
+        permit = rules.scratch(Thing.of_snapshot(volume, record.name) for volume in record.volumes)
         for volume in map(VolumeId.parse, record.volumes):
             if await (kind := self._storages.of(volume)).exists(volume):
-                await Snapshots.of(kind).delete_snapshot(volume, record.name)
+                await Snapshots.of(kind).delete_snapshot(volume, record.name, permit)
 
 
 def _describe(record: Record) -> Pending:

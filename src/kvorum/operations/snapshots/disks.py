@@ -8,18 +8,22 @@ same instant.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypedDict
 
+from kvorum.blocks import storage_daemon
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
-from kvorum.guests.config import Disk
+from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.lifecycle.container_runner import disk_host
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu import block_nodes
@@ -143,17 +147,17 @@ class Disks:
         if actions and self._guest is not None:
             await self._guest.monitor.execute("transaction", {"actions": actions}, deadline_s=QEMU_DEADLINE_S)
 
-    async def roll_back(self, disks: Mapping[str, Disk], name: str, log: TaskLog) -> None:
+    async def roll_back(self, disks: Mapping[str, Disk], name: str, permit: Permit, log: TaskLog) -> None:
         """Roll back every disk to the snapshot ``name``. It is safe to call this more than once.
 
         The disks must not be open in any QEMU. Raises ``KvorumError``.
         """
         for kind, volume in self._volumes(disks):
             log.line(detail(f"rolling back to '{name}': '{volume}'"))
-            await Snapshots.of(kind).rollback(volume, name)
+            await Snapshots.of(kind).rollback(volume, name, permit)
 
     async def delete(
-        self, disks: Mapping[str, Disk], name: str, log: TaskLog, *, force: bool = False
+        self, disks: Mapping[str, Disk], name: str, permit: Permit, log: TaskLog, *, force: bool = False
     ) -> None:
         """Delete the snapshot ``name`` from every disk that has it. It is safe to call this more than once.
 
@@ -161,30 +165,29 @@ class Disks:
         """
         for key, disk in disks.items():
             try:
-                await self._delete(disk, name)
+                await self._delete(disk, name, permit)
             except KvorumError as error:
                 if not force:
                     raise
                 log.warn(f"{key}: its snapshot '{name}' can't be removed: {error}")
 
-    async def _delete(self, disk: Disk, name: str) -> None:
+    async def _delete(self, disk: Disk, name: str, permit: Permit) -> None:
         volume = disk.volume
         if volume is None:
             return
         kind = self._storages.of(volume)
         key = self._qemu_drive_key(kind, volume)
         if key is None or self._guest is None:
-            await Snapshots.of(kind).delete_snapshot(volume, name)
+            await Snapshots.of(kind).delete_snapshot(volume, name, permit)
             return
         monitor = self._guest.monitor
         nodes = await block_nodes.query_nodes(monitor)
         images = (nodes[node]["image"] for node in block_nodes.names(key) if node in nodes)
         snapshots = (snapshot for image in images for snapshot in image.get("snapshots", ()))
         if any(snapshot["name"] == name for snapshot in snapshots):
-            arguments = {"device": await self._guest.root_node(key), "name": name}
-            await monitor.execute(
-                "blockdev-snapshot-delete-internal-sync", arguments, deadline_s=QEMU_DEADLINE_S
-            )
+            volumes = {await self._guest.root_node(key): str(volume)}
+            for command, arguments in storage_daemon.delete_snapshot(volumes, name, permit):
+                await monitor.execute(command, arguments, deadline_s=QEMU_DEADLINE_S)
 
     def _volumes(self, disks: Mapping[str, Disk]) -> list[tuple[StorageKind, VolumeId]]:
         volumes = [disk.volume for disk in disks.values()]
@@ -196,6 +199,22 @@ class Disks:
         if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None
         return next((key for key, file in self._guest.drives.items() if file == str(volume)), None)
+
+
+def snapshots_of(disks: Mapping[str, Disk], name: str) -> list[Thing]:
+    """Returns the snapshot ``name`` of each disk, for a permit."""
+    return [Thing.of_snapshot(disk.volume, name) for disk in disks.values() if disk.volume is not None]
+
+
+def contents_of(disks: Mapping[str, Disk]) -> list[Thing]:
+    """Returns the present content of each disk, for a permit."""
+    return [Thing.of_content(disk.volume) for disk in disks.values() if disk.volume is not None]
+
+
+def unlisted(config: GuestConfig, volumes: Iterable[object], name: str) -> Permit:
+    """Returns the permit for a snapshot of some volumes, unless the guest's configuration lists it."""
+    things = [Thing.of_snapshot(volume, name) for volume in volumes]
+    return rules.released(things, listed=things if name in tree.snapshots(config) else ())
 
 
 async def present_disks(manager: GuestManager, storages: Storages, vmid: int) -> Disks:

@@ -11,10 +11,13 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights, rolled_back_filter
 from kvorum.operations.snapshots import undo
+from kvorum.operations.snapshots.disks import contents_of
 from kvorum.operations.snapshots.snapshots import Snapshots
 
 NOTES_BYTES = 8 << 10
@@ -56,9 +59,10 @@ def delete(ctx: Context, vmid: int, name: str, *, force: bool) -> Work:
     """Returns the task that deletes a snapshot. Raises ``KvorumError``."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     config = snapshots.check_deleting(vmid, name)
+    permit = rules.named([Thing.of_state(vmid, name)])
 
     async def run(log: TaskLog) -> None:
-        await snapshots.delete(vmid, name, force=force, who=who, log=log)
+        await snapshots.delete(vmid, name, permit, force=force, who=who, log=log)
 
     return Work(f"{config.type.tasks}delsnapshot", str(vmid), run)
 
@@ -94,6 +98,9 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     manager.gate.ask_participants(
         Operation(Kind.ROLLBACK, vmid, Origin.USER, starts_from=name if starts else "")
     )
+    permit = rules.named(
+        [*contents_of(snapshot.disks), *(Thing.of_state(vmid, each) for each in extras.deleting)]
+    )
 
     async def run(log: TaskLog) -> None:
         # A plain rollback is one operation, so nothing can come between its steps.
@@ -114,9 +121,9 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
             undo.keeping(ctx, vmid, log, wanted=extras.keeps_present),
         ):
             for newer in extras.deleting:
-                await snapshots.delete(vmid, newer, who=who, log=log)
+                await snapshots.delete(vmid, newer, permit, who=who, log=log)
             await snapshots.roll_back(
-                vmid, name, who=who, log=log, cards=filter.cards, disks_only=extras.disks_only
+                vmid, name, permit, who=who, log=log, cards=filter.cards, disks_only=extras.disks_only
             )
 
     return Work(f"{config.type.tasks}rollback", str(vmid), run)

@@ -34,12 +34,14 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import Snapshot, Step
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.lifecycle import hooks
 from kvorum.lifecycle.container_runner import attachment_of, volumes_of
 from kvorum.lifecycle.hooks import Phase
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots import memory
-from kvorum.operations.snapshots.disks import Disks, present_disks
+from kvorum.operations.snapshots.disks import Disks, contents_of, present_disks, snapshots_of
 from kvorum.operations.snapshots.memory_file import for_loading
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.operations.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
@@ -239,6 +241,7 @@ class Snapshots:
         self,
         vmid: int,
         name: str,
+        permit: Permit,
         *,
         who: str,
         log: TaskLog,
@@ -249,7 +252,7 @@ class Snapshots:
 
         The guest resumes only if the snapshot has saved memory and includes all of the guest's disks.
         ``cards`` replace those in the snapshot itself, so that they also count after a crash. With
-        ``disks_only``, the guest keeps its settings.
+        ``disks_only``, the guest keeps its settings. ``permit`` must cover the content of each changed disk.
 
         Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
         step fails, the node retries until the rollback is complete.
@@ -260,6 +263,7 @@ class Snapshots:
             config, snapshot = await self.check_rollback(vmid, name)
             target = config.with_document(config.document.with_values({name: cards or {}}))
             marked = tree.marked(target, name, Step.ROLL_BACK, disks_only=disks_only)
+            permit.check(*contents_of(tree.disks_to_roll_back(marked, tree.snapshot(marked, name))))
             try:
                 await self._registry.replace(config, marked, who=who)
             finally:
@@ -301,7 +305,7 @@ class Snapshots:
         disks = tree.disks_to_roll_back(config, snapshot)
         volumes = {key: disk.file for key, disk in disks.items()}
         async with self._manager.starter.tracker.rolling_back(vmid, f"{SNAPSHOT}.{snapshot.name}", volumes):
-            await self._closed(vmid).roll_back(disks, snapshot.name, log)
+            await self._closed(vmid).roll_back(disks, snapshot.name, rules.recorded(contents_of(disks)), log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
         await self._registry.replace(config, after, who="root@pam", rewritten=volumes.values())
 
@@ -354,7 +358,9 @@ class Snapshots:
             raise GuestLocked(f"{config.label} is going back to snapshot '{name}'; wait until that has ended")
         return config
 
-    async def delete(self, vmid: int, name: str, *, force: bool = False, who: str, log: TaskLog) -> None:
+    async def delete(
+        self, vmid: int, name: str, permit: Permit, *, force: bool = False, who: str, log: TaskLog
+    ) -> None:
         """Delete a snapshot and its saved memory. The snapshot's parent adopts any child snapshots.
 
         Raises ``KvorumError`` if the snapshot can't be deleted from one of the disks. The deletion is then
@@ -365,6 +371,7 @@ class Snapshots:
             Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER, f"deletion of snapshot '{name}'")
         ):
             config = self.check_deleting(vmid, name)
+            permit.check(Thing.of_state(vmid, name))
             marked = tree.marked(config, name, Step.DELETE)
             try:
                 await self._registry.replace(config, marked, who=who)
@@ -387,7 +394,10 @@ class Snapshots:
         async with self._unfinished.operation(
             config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
         ):
-            await (await self._disks(config.vmid)).delete(snapshot.disks, snapshot.name, log, force=force)
+            permit = rules.recorded(snapshots_of(snapshot.disks, snapshot.name))
+            await (await self._disks(config.vmid)).delete(
+                snapshot.disks, snapshot.name, permit, log, force=force
+            )
             await self._registry.replace(config, after, who="root@pam")
 
     async def _unlock(self, vmid: int) -> None:
@@ -421,7 +431,8 @@ class Snapshots:
                 config = self._registry.config(vmid)
                 match snapshot.step:
                     case Step.TAKE:
-                        await (await self._disks(vmid)).delete(snapshot.disks, snapshot.name, log)
+                        permit = rules.scratch(snapshots_of(snapshot.disks, snapshot.name))
+                        await (await self._disks(vmid)).delete(snapshot.disks, snapshot.name, permit, log)
                         after = tree.without_incomplete(config, snapshot.name)
                         await self._registry.replace(config, after, who="root@pam")
                         log.line(

@@ -23,6 +23,8 @@ from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.interface import ROOT, Context, TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.volumes.settling import warn_on_error
@@ -56,7 +58,8 @@ async def keeping(ctx: Context, vmid: int, task_log: TaskLog, *, wanted: bool) -
     except Exception:
         config = registry.config(vmid)
         if config.text("parent") == name and not config.lock:
-            await warn_on_error(snapshots.delete(vmid, name, who=who, log=task_log), task_log)
+            permit = rules.scratch([Thing.of_state(vmid, name)])
+            await warn_on_error(snapshots.delete(vmid, name, permit, who=who, log=task_log), task_log)
         raise
     task_log.line(result(f"to undo this within a day, go back to {name}"))
 
@@ -99,8 +102,9 @@ class Expiry:
                 continue
             # The deletion must not wait behind a start, or behind a new note that keeps the snapshot.
             await clock.pass_turn()  # an operation that waits for the mutex takes it
-            if gate.busy(vmid) is None and tree.snapshot(registry.config(vmid), name).until:
-                await self._snapshots.delete(vmid, name, who=ROOT, log=DaemonLog())
+            if gate.busy(vmid) is None and (until := tree.snapshot(registry.config(vmid), name).until):
+                permit = rules.overdue([Thing.of_state(vmid, name)], until=until, now=time.time())
+                await self._snapshots.delete(vmid, name, permit, who=ROOT, log=DaemonLog())
 
     async def _would_pause(self, vmid: int, snapshot: tree.Snapshot) -> bool:
         """Returns whether a deletion would pause a running guest for seconds, without need of the space."""

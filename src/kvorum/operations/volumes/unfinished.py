@@ -39,6 +39,8 @@ from kvorum.core.task_lines import detail
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.origins import earlier_volumes
 from kvorum.storage import Storages, names
@@ -556,10 +558,11 @@ class Unfinished:
     async def _remove(self, note: Note, name: str, task_log: TaskLog) -> bool:
         """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""
         prefix = f"{note.label}: {note.purpose}"
+        permit = rules.recorded(map(Thing.of_volume, note.volumes))
         try:
             async with asyncio.timeout(FREE_DEADLINE_S):
                 if await self._storages.volumes.remove(
-                    VolumeId.parse(name), releasing=_departure_holder(note)
+                    VolumeId.parse(name), permit, releasing=_departure_holder(note)
                 ):
                     task_log.line(detail(f"{prefix}: removed '{name}'"))
         except (KvorumError, TimeoutError) as error:

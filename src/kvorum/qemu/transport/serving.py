@@ -13,6 +13,7 @@ import msgspec
 from kvorum.blocks import storage_daemon
 from kvorum.core import durable, transfer_ports
 from kvorum.core.guest_errors import QmpError
+from kvorum.keep.permit import Permit
 from kvorum.qemu import secret
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.qemu.qmp import Monitor
@@ -58,8 +59,8 @@ class OpenVolumes(ABC):
         """Make a snapshot of these disks."""
 
     @abstractmethod
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete the snapshot ``name`` of each disk in ``keys``."""
+    async def delete_snapshot(self, volumes: Mapping[str, str], name: str, permit: Permit) -> None:
+        """Delete the snapshot ``name`` of some volumes, which are given by key."""
 
 
 class Served(OpenVolumes):
@@ -86,8 +87,8 @@ class Served(OpenVolumes):
     async def snapshot(self, keys: Collection[str], name: str) -> None:
         await self._execute(storage_daemon.take_snapshot(keys, name))
 
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        await self._execute(storage_daemon.delete_snapshot(keys, name))
+    async def delete_snapshot(self, volumes: Mapping[str, str], name: str, permit: Permit) -> None:
+        await self._execute(storage_daemon.delete_snapshot(volumes, name, permit))
 
     async def close(self) -> None:
         """Close the QMP connection to the storage daemon."""

@@ -13,6 +13,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, result
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
@@ -168,7 +170,7 @@ class Deletion:
                 await self._delete_disks(target, log)
             else:
                 for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
-                    await self._last_states.delete(state, home, log)
+                    await self._last_states.delete(state, home, rules.named([state.thing]), log)
         log.line(
             result(f"deleted the replica '{id}' of {self._manager.label(vmid)} on node '{self._store.node}'")
         )
@@ -190,7 +192,8 @@ class Deletion:
                 record.dooming(self._store.node, name, home or record.primary)
 
     async def _delete_disks(self, copy: KeptCopy, log: TaskLog) -> None:
+        permit = rules.named(Thing.of_volume(name) for name, _ in copy.volumes.values())
         for done, (key, (name, _)) in enumerate(copy.volumes.items()):
             log.progress(done / len(copy.volumes))
-            await self._storages.volumes.remove(VolumeId.parse(name))
+            await self._storages.volumes.remove(VolumeId.parse(name), permit)
             log.line(detail(f"{key}: deleted '{name}'"))

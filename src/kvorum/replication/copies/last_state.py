@@ -38,6 +38,8 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
@@ -294,10 +296,11 @@ class LastStates(Keeper):
         store, vmid, job = self._manager.store, request.vmid, request.job
         for state in await self.of(vmid):
             is_free = state.job == job and not self._receiver.replicas.is_held(job)
-            if is_free and self.is_spare(state):
+            permit = rules.duplicate([state.thing], is_elsewhere=is_free and self.is_spare(state))
+            if permit.covers(state.thing):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
-                    await self._remove(state, DaemonLog())
+                    await self._remove(state, permit, DaemonLog())
                     await self._forget(state)
 
     async def keep(self, job: str) -> str:
@@ -355,7 +358,7 @@ class LastStates(Keeper):
             if point.snapshot not in found:
                 continue
             if name in found:  # from an interrupted attempt
-                await snapshots.delete_snapshot(id, name)
+                await snapshots.delete_snapshot(id, name, rules.scratch([Thing.of_snapshot(id, name)]))
             if not replica.session:  # if its seal has failed, only the volumes have a session's writes
                 await replicas.roll_back_volume(replica, volume, point)
             await snapshots.snapshot(id, name)
@@ -641,10 +644,10 @@ class LastStates(Keeper):
         for state in states:
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its kept replica")
             async with self._manager.gate.hold(operation):
-                await self.delete(state, home, log)
+                await self.delete(state, home, rules.named([state.thing]), log)
             log.line(f"removed the kept replica of {self._manager.label(vmid)} from before its failover")
 
-    async def delete(self, state: LastState, home: str, log: TaskLog) -> None:
+    async def delete(self, state: LastState, home: str, permit: Permit, log: TaskLog) -> None:
         """Delete one last state. The caller holds the VM in the gate. Raises ``KvorumError``.
 
         ``home`` is the primary's node at the time when the caller decided that the last state may go.
@@ -661,7 +664,7 @@ class LastStates(Keeper):
             # The first run back may have moved the last state into snapshots meanwhile.
             state = next((each for each in await self.of(state.vmid) if each.id == state.id), state)
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
-                await self._remove(state, log)
+                await self._remove(state, permit, log)
                 await self._forget(state)
 
     async def _forget_old_disks(self, state: LastState, keys: Collection[str]) -> None:
@@ -671,7 +674,7 @@ class LastStates(Keeper):
             store, state.vmid, lambda record: record.without_old_disks(store.node, state.snapshot, keys)
         )
 
-    async def _remove(self, state: LastState, log: TaskLog) -> None:
+    async def _remove(self, state: LastState, permit: Permit, log: TaskLog) -> None:
         store = self._manager.store
         file = config_file(store, store.node, state.vmid)
         config = parse_config(state.vmid, file.text if file is not None else "")
@@ -679,39 +682,49 @@ class LastStates(Keeper):
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
         stored = await asyncio.to_thread(self._indexes.of, state.vmid)
+        whole = [
+            *state.unchanged_volumes.values(),
+            *filter(stored.index.is_expendable, state.volumes.values()),
+        ]
+        parts = [Thing.of_snapshot(volume, name) for volume in state.volumes.values() for name in snapshots]
+        permit = rules.parts_of(permit, state.thing, [*parts, *map(Thing.of_volume, whole)])
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
                 present = await present_disks(self._manager, self._storages, state.vmid)
                 for snapshot in snapshots:
-                    await present.delete(disks, snapshot, log)
+                    await present.delete(disks, snapshot, permit, log)
                 continue
             # The volume's present content is no part of the last state, and may have no other copy.
             if stored.index.is_expendable(name):
-                await self._release(state, volume)
+                await self._release(state, volume, permit)
             newer = {each for replica in stored.records.replicas for each in replica.snapshots.get(name, {})}
-            await self._delete_snapshots(volume, [each for each in snapshots if each not in newer], log)
+            await self._delete_snapshots(
+                volume, [each for each in snapshots if each not in newer], permit, log
+            )
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
         for name in state.unchanged_volumes.values():
-            if reasons := await self._release(state, VolumeId.parse(name)):
+            if reasons := await self._release(state, VolumeId.parse(name), permit):
                 log.line(f"keeping '{name}', because {reasons}")
 
-    async def _delete_snapshots(self, volume: VolumeId, snapshots: Iterable[str], log: TaskLog) -> None:
+    async def _delete_snapshots(
+        self, volume: VolumeId, snapshots: Iterable[str], permit: Permit, log: TaskLog
+    ) -> None:
         kind = self._storages.of(volume)
         if not await kind.exists(volume):
             return
         try:
             for snapshot in snapshots:
-                await Snapshots.of(kind).delete_snapshot(volume, snapshot)
+                await Snapshots.of(kind).delete_snapshot(volume, snapshot, permit)
         except StorageError:
             if not await self._is_damaged(volume):
                 raise
             log.line(f"'{volume}' is damaged, so it stays as it is until no other replica needs it")
 
-    async def _release(self, state: LastState, volume: VolumeId) -> str:
+    async def _release(self, state: LastState, volume: VolumeId, permit: Permit) -> str:
         """Remove a volume of a last state. If something else keeps the volume, returns why it stays."""
         try:
-            await self._storages.volumes.remove(volume, releasing=state.id)
+            await self._storages.volumes.remove(volume, permit, releasing=state.id)
         except VolumeNeeded as error:
             if not error.is_kept:
                 raise

@@ -24,10 +24,12 @@ from kvorum.guests.fit import Node, ReplicaDisk, Verdict, Way
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import awake
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.copies import Protection
 from kvorum.operations.migration.request import Request
-from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.snapshots.disks import present_disks, snapshots_of, unlisted
 from kvorum.placement import offers
 from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
@@ -292,6 +294,10 @@ async def expire(
     )
     if middle and await _needs_room(manager, storages, vmid, here):
         doomed = expired | middle
+    states = {each.name: Thing.of_state(vmid, each.name) for each in here}
+    kept = [state for name, state in states.items() if name not in doomed]
+    permit = rules.expired((states[name] for name in states.keys() & expired), kept=kept)
+    permit |= rules.gives_way((states[name] for name in states.keys() & middle), kept=kept)
     quick = {each.name: await _quick(storages, each.disks) for each in here if each.name in doomed}
     # Another clean-up is worth waiting for. A migration or a backup may take hours, or wait for this run.
     busy = manager.gate.busy(vmid)
@@ -302,7 +308,8 @@ async def expire(
             if manager.gate.needs_snapshot(vmid, snapshot.name):
                 continue
             disks, name = await present_disks(manager, storages, vmid), snapshot.name
-            await disks.delete(await _quick(storages, snapshot.disks), name, log)
+            parts = rules.parts_of(permit, Thing.of_state(vmid, name), snapshots_of(snapshot.disks, name))
+            await disks.delete(await _quick(storages, snapshot.disks), name, parts, log)
             config = registry.config(vmid)
             await registry.replace(config, tree.deleted(config, name), who="root@pam")
             if name in expired:
@@ -355,12 +362,13 @@ async def delete_point_snapshots(
     for point in replica.points:
         if point.snapshot not in tree.snapshots(config):
             disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
+            permit = unlisted(config, point.disks.values(), point.snapshot)
             await snapshots.delete(
-                disks if config.template else await _quick(storages, disks), point.snapshot, log
+                disks if config.template else await _quick(storages, disks), point.snapshot, permit, log
             )
     used = {ref.disk.file for ref in volume_references(config)}
     for volume in used & replica.snapshots.keys():
         labels = replica.snapshots[volume]
         names = {*labels, *(point.snapshot for point in replica.points if volume in replica.kept)}
         for name in () if carried.is_memory(labels) else sorted(names - tree.snapshots(config).keys()):
-            await snapshots.delete({volume: Disk(volume, {})}, name, log)
+            await snapshots.delete({volume: Disk(volume, {})}, name, unlisted(config, [volume], name), log)

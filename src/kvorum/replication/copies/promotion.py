@@ -35,7 +35,7 @@ from kvorum.guests.fit import ReplicaDisk, Verdict, local_disks
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history
-from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.snapshots.disks import present_disks, unlisted
 from kvorum.operations.volumes.copying import fill
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.copies.point_snapshots import (
@@ -219,7 +219,8 @@ class Promoter:
             }
             disks = await present_disks(self._manager, self._storages, vmid)
             for name in stale:
-                await disks.delete(shared, name, log)
+                permit = unlisted(config, (disk.volume for disk in shared.values()), name)
+                await disks.delete(shared, name, permit, log)
         if config.template:
             await self._make_bases(config, local)
         await primary.update(store, vmid, Record.tidied)

@@ -16,7 +16,7 @@ from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.config import Disk
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.disks import present_disks
+from kvorum.operations.snapshots.disks import present_disks, unlisted
 from kvorum.replication.copies.point_snapshots import removal, spent_in_disks
 from kvorum.replication.records import primary
 from kvorum.replication.transfer.replicas import Replicas
@@ -73,7 +73,8 @@ class SpentPoints:
             async with manager.gate.hold(removal(vmid, stays_in_sync=is_resting)):
                 if manager.registry.file(vmid).version == version and await self._is_own(vmid, volume):
                     disks = await present_disks(manager, self._storages, vmid)
-                    await disks.delete({str(volume): Disk(str(volume), {})}, name, DaemonLog())
+                    permit = unlisted(manager.registry.config(vmid), [volume], name)
+                    await disks.delete({str(volume): Disk(str(volume), {})}, name, permit, DaemonLog())
                     log.info("deleted the expired replica '%s' from '%s'", name, volume)
             if manager.running(vmid):
                 return  # one pause in a sweep, or the guest's requests would time out

@@ -21,9 +21,11 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.keep import rules
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.snapshots.disks import contents_of
 from kvorum.replication.methods.job_list import JobId, job_row
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.replicas import ReplicationError
@@ -59,7 +61,8 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     if p.shutdown or p.start:
         ctx.require(f"/vms/{job.vmid}", "VM.PowerMgmt")
     rollback, manager = ctx.service(Rollback), ctx.service(GuestManager)
-    rollback.check(job.vmid, may_run=p.shutdown)
+    config = rollback.check(job.vmid, may_run=p.shutdown)
+    permit = rules.named(contents_of(config.disks))
     with contextlib.ExitStack() as stack:
         stack.enter_context(ctx.service(Sender).keeping(job, p.point))
         if p.point not in await _point_ids(ctx, job):
@@ -70,7 +73,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     async def work(log: TaskLog) -> None:
         with kept:
             async with power.switched_off(manager, job.vmid, who, log, wanted=p.shutdown):
-                await rollback.run(job, p.point, saves=p.keep, who=who, log=log)
+                await rollback.run(job, p.point, permit, saves=p.keep, who=who, log=log)
         if p.start:
             await power.start(manager, job.vmid, who, log)
 

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core.ids import VolumeId
+from kvorum.keep.permit import Thing
 from kvorum.replication.records import primary
 from kvorum.replication.records.record import LAST_STATE_NAME
 from kvorum.replication.records.replica import Point, Replica, renamed
@@ -76,6 +77,11 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     def id(self) -> str:
         """The name of the record, which is also the holder of its claims."""
         return primary.last_state_id(self.vmid, self.snapshot)
+
+    @property
+    def thing(self) -> Thing:
+        """The state, as a permit names it."""
+        return Thing.of_state(self.vmid, self.snapshot)
 
     def renamed(self, name: Callable[[str], str]) -> LastState:
         """Returns the record in which ``name`` has replaced each volume."""

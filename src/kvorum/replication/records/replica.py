@@ -13,7 +13,7 @@ This module does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Protocol, TypeAlias
 
@@ -22,6 +22,8 @@ import msgspec
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.configs import parse_config
 from kvorum.guests.snapshot_tree import POINT_PREFIX, UNDO_S
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
@@ -485,3 +487,14 @@ def unneeded(replica: Replica) -> list[str]:
     used = {volume for point in replica.points for volume in point.disks.values()}
     used |= {volume for volume, _ in replica.volumes.values()} | {*replica.kept}
     return [volume for volume in replica.all_volumes if volume not in used]
+
+
+def released(replica: Replica, things: Iterable[Thing]) -> Permit:
+    """Returns the permit for those of some volumes and snapshots that a replica's record does not need."""
+    points = (*replica.inherited, *replica.points)
+    snapshots = {(volume, point.snapshot) for point in points for volume in point.disks.values()}
+    for volume, labels in replica.snapshots.items():
+        snapshots |= {(volume, name) for name, label in labels.items() if label}
+    needed = {*replica.all_volumes}.difference(unneeded(replica))
+    listed = [Thing.of_snapshot(volume, name) for volume, name in snapshots if volume in needed]
+    return rules.released(things, listed=[*listed, *map(Thing.of_volume, needed)])

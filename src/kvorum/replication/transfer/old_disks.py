@@ -19,6 +19,8 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.operations.snapshots.states import copy_snapshots, open_state
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.records import carried, primary
@@ -104,7 +106,9 @@ class NewReplica:
                 continue
             found = await self._volumes.snapshots(new[key])
             for unwanted in found.intersection(tree.restore_points(config)).difference(left.earlier):
-                await self._volumes.delete_snapshot(new[key], unwanted)
+                # The migration has dropped these restore points from the guest's configuration.
+                permit = rules.recorded([Thing.of_snapshot(new[key], unwanted)])
+                await self._volumes.delete_snapshot(new[key], unwanted, permit)
             if name not in found:
                 await self._volumes.snapshot(new[key], name)
         wanted = carried.wanted(config, self._shared, old)

@@ -22,6 +22,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Unreadable
 from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
@@ -186,7 +188,7 @@ class Replicas:
             (volume, size), point = replica.volumes[key], replica.points[-1]
             await self._write(core.detoured(replica, key))
             if await self._volumes.can_roll_back(volume, point.snapshot):
-                await self._volumes.roll_back(volume, point.snapshot)
+                await self._discard_writes(volume, point.snapshot)
                 await self._volumes.grow(volume, size)
                 await self._write(replica)
                 self._known.add(volume)
@@ -218,7 +220,7 @@ class Replicas:
         replica = msgspec.structs.replace(core.undrafted(replica), volumes=volumes, kept=kept, unfinished=())
         # The record may be on the full storage, so the volumes go first. A run replaces vanished ones.
         for volume in core.unneeded(replica):
-            await self._volumes.free(volume, job)
+            await self._free(replica, volume)
         await self._write(replica)
         await self._tidy(replica)
         disks = replica.newest.disks if replica.newest else {}
@@ -397,7 +399,7 @@ class Replicas:
             await self._volumes.snapshot(volume, change.take)
         await save(core.with_labels(replica, volume, {**labels, **change.labels}))
         if change.roll_back:
-            await self._volumes.roll_back(volume, change.roll_back)
+            await self._discard_writes(volume, change.roll_back)
         if change.size:
             if key != KEPT:  # first, because the next run must not take a larger volume for a smaller one
                 volumes = {**replica.volumes, key: (volume, change.size)}
@@ -512,10 +514,17 @@ class Replicas:
         opened = frozenset[str]() if open_volumes is None else open_volumes.keys & replica.volumes.keys()
         for old in expired:
             open_keys = {key for key in opened if old.disks.get(key) == replica.volumes[key][0]}
+            permit = core.released(
+                replica, (Thing.of_snapshot(each, old.snapshot) for each in old.disks.values())
+            )
             if open_volumes is not None and open_keys:
-                await open_volumes.delete_snapshot(open_keys, old.snapshot)
+                await open_volumes.delete_snapshot(
+                    {key: old.disks[key] for key in open_keys}, old.snapshot, permit
+                )
             closed_volumes = [volume for key, volume in old.disks.items() if key not in open_keys]
-            await _await_all(self._volumes.delete_snapshot(volume, old.snapshot) for volume in closed_volumes)
+            await _await_all(
+                self._volumes.delete_snapshot(volume, old.snapshot, permit) for volume in closed_volumes
+            )
         if core.unneeded(replica) or job in self._changed_jobs:
             await self._tidy(replica)
             self._changed_jobs.discard(job)
@@ -620,15 +629,16 @@ class Replicas:
         await self.drop_draft(replica.job)
         # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
         for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
-            await self._volumes.delete_snapshot(volume, name)
+            await self._delete_snapshot(replica, volume, name)
         labels = replica.snapshots.get(volume, {})
         if (newer := labels.keys() & replica.recent) and not self._volumes.rolls_back_freely(volume):
             stored = await self.current(replica.job) or replica
-            await self._write(core.with_labels(stored, volume, {**labels, **dict.fromkeys(newer, "")}))
+            stored = core.with_labels(stored, volume, {**labels, **dict.fromkeys(newer, "")})
+            await self._write(stored)
             self._tidied.discard(replica.job)
             for name in sorted(newer):
-                await self._volumes.delete_snapshot(volume, name)
-        await self._volumes.roll_back(volume, point.snapshot)
+                await self._delete_snapshot(stored, volume, name)
+        await self._discard_writes(volume, point.snapshot)
 
     async def forget_sizes(self, job: str) -> None:
         """Set the volume sizes in a job's record to 0, because a rollback may shrink the volumes.
@@ -680,16 +690,18 @@ class Replicas:
             raise ReplicationError(f"replication job {job}: a replica is being read; try again later")
         replica = await self.current(job)
         if replica is not None:
+            empty = msgspec.structs.replace(
+                replica, points=(), before_loss=(), volumes={}, snapshots={}, kept=(), inherited=()
+            )
             for volume, name in ((v, each.snapshot) for each in replica.points for v in each.disks.values()):
                 with contextlib.suppress(KvorumError):  # a snapshot that stays only takes space
                     if volume in keeping and name in await self._volumes.snapshots(volume):
-                        await self._volumes.delete_snapshot(volume, name)
+                        await self._delete_snapshot(empty, volume, name)
             # Empty the record first, so that no run can build on a half-removed replica.
-            empty = msgspec.structs.replace(replica, points=(), before_loss=(), volumes={}, snapshots={})
-            await self._write(msgspec.structs.replace(empty, kept=(), inherited=()))
+            await self._write(empty)
             for volume in replica.all_volumes:
                 if volume not in keeping:
-                    await self._volumes.free(volume, job)
+                    await self._free(empty, volume)
             for known in (self._receiving, self._wanted, self._vanished, self._expired):
                 known.pop(job, None)
             self._tidied.discard(job)
@@ -708,13 +720,13 @@ class Replicas:
         for volume in replica.all_volumes:
             labels = replica.snapshots.get(volume, {})
             if volume in unneeded:
-                await self._volumes.free(volume, replica.job)
+                await self._free(replica, volume)
                 replica = core.with_labels(replica, volume, {})
             elif volume not in replica.kept or (labels and not carried.is_memory(labels)):
                 unwanted = [name for name, label in labels.items() if not label]
                 found = await self._volumes.snapshots(volume)
                 for name in (*core.orphaned_snapshots(replica, volume, found), *found.intersection(unwanted)):
-                    await self._volumes.delete_snapshot(volume, name)
+                    await self._delete_snapshot(replica, volume, name)
                 replica = core.with_labels(
                     replica, volume, {name: each for name, each in labels.items() if each}
                 )
@@ -724,6 +736,17 @@ class Replicas:
             await self._write(replica)
         self._tidied.add(replica.job)
         return replica
+
+    async def _free(self, replica: Replica, volume: str) -> None:
+        await self._volumes.free(volume, replica.job, core.released(replica, [Thing.of_volume(volume)]))
+
+    async def _delete_snapshot(self, replica: Replica, volume: str, name: str) -> None:
+        permit = core.released(replica, [Thing.of_snapshot(volume, name)])
+        await self._volumes.delete_snapshot(volume, name, permit)
+
+    async def _discard_writes(self, volume: str, snapshot: str) -> None:
+        """Give up what runs have written since a snapshot. The states of a replica are in its snapshots."""
+        await self._volumes.roll_back(volume, snapshot, rules.scratch([Thing.of_content(volume)]))
 
     async def _write(self, replica: Replica) -> None:
         await durable.in_thread(self._write_blocking, replica)

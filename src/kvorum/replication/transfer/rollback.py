@@ -29,6 +29,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.interface import TaskLog
+from kvorum.keep.permit import Permit, Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, PointDisk
 from kvorum.operations.rate import RateLimiter
@@ -91,10 +92,13 @@ class Rollback:
             return False
         return not (tree.unsettled(config) or failover.pending(self._manager.store, config.vmid))
 
-    async def run(self, job: Job, id: str, *, saves: bool = True, who: str, log: TaskLog) -> None:
+    async def run(
+        self, job: Job, id: str, permit: Permit, *, saves: bool = True, who: str, log: TaskLog
+    ) -> None:
         """Roll the guest's disks back to a restore point. Raises ``KvorumError``.
 
         Without ``saves``, the present disks are lost. That is the way back when they don't fit on the target.
+        ``permit`` must cover the content of each disk that is overwritten.
         """
         vmid, gate = job.vmid, self._manager.gate
         operation = Operation(Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to replica {id}", who)
@@ -105,7 +109,7 @@ class Rollback:
                 if config.lock != ROLLBACK_LOCK:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
-            saved = await self._restore_disks(operation, job, id, config, saves, log)
+            saved = await self._restore_disks(operation, job, id, config, permit, saves, log)
         done = f"the disks of {config.label} are rolled back to replica {id}"
         log.line(result(f"{done}; to undo that, go back to {saved}" if saved else done))
         # Replicate at once, so that a failover would use the restored disks.
@@ -118,7 +122,14 @@ class Rollback:
             )
 
     async def _restore_disks(
-        self, operation: Operation, job: Job, id: str, config: GuestConfig, saves: bool, log: TaskLog
+        self,
+        operation: Operation,
+        job: Job,
+        id: str,
+        config: GuestConfig,
+        permit: Permit,
+        saves: bool,
+        log: TaskLog,
     ) -> str:
         """Save the locked guest's disks, roll them back, and unlock it. Returns the id of the saved point."""
         vmid, who, registry = job.vmid, operation.who, self._manager.registry
@@ -142,7 +153,7 @@ class Rollback:
                         vmid, f"{bitmap_prefix(job.id)}.{id}", volumes
                     ) as suspects,
                     self._open_point_disks(job, id) as remote,
-                    self._open_guest_disks(config, remote, log) as local,
+                    self._open_guest_disks(config, remote, permit, log) as local,
                 ):
                     extents = {
                         key: await self._differing_ranges(job, local[key], remote[key], suspects.get(key))
@@ -258,7 +269,7 @@ class Rollback:
 
     @contextlib.asynccontextmanager
     async def _open_guest_disks(
-        self, config: GuestConfig, keys: Collection[str], log: TaskLog
+        self, config: GuestConfig, keys: Collection[str], permit: Permit, log: TaskLog
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Open the guest's own disks for writing, and yield them by key.
 
@@ -280,6 +291,7 @@ class Rollback:
             for key in disks.keys() & keys:
                 volume = disks[key].volume
                 assert volume is not None
+                permit.check(Thing.of_content(volume))
                 target = await stack.enter_async_context(self._storages.volumes.open(volume, "a rollback"))
                 nodes[key] = storage_daemon.node(target.source, read_only=False)
             path = self._sender.folder / f"{config.vmid}.back"

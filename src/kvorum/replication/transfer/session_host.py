@@ -27,6 +27,8 @@ from kvorum.core.reconciler import Signal
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry
+from kvorum.keep.permit import Permit
+from kvorum.operations.snapshots.disks import unlisted
 from kvorum.qemu.host_resources import HostResources
 from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.qemu.transport.serving import OpenVolumes
@@ -289,14 +291,16 @@ class SessionHost:
         hosted, replica = self.attached().get(job), await self._replicas.current(job)
         if hosted is None or replica is None or not primary.is_promoted(self._store, replica):
             return
-        server, kept = hosted.server, tree.snapshots(Registry(self._store).config(replica.vmid))
+        server, config = hosted.server, Registry(self._store).config(replica.vmid)
+        kept = tree.snapshots(config)
         unwanted = [point for point in replica.points if point.snapshot not in kept]
         for point in () if self._replicas.is_held(job) else unwanted:
             for key in server.keys & point.disks.keys():
                 if await has_slow_snapshots(self._storages, point.disks[key]):
                     continue
+                permit = unlisted(config, [point.disks[key]], point.snapshot)
                 try:
-                    await server.delete_snapshot([key], point.snapshot)
+                    await server.delete_snapshot({key: point.disks[key]}, point.snapshot, permit)
                 except KvorumError as error:  # ``CopyKeeper`` then does it, out of sync
                     log.warning("replication job %s: an earlier replica is removed later: %s", job, error)
         await self.stop(job)
@@ -426,12 +430,12 @@ class _SessionVolumes(OpenVolumes):
         if self._others is not None and (rest := {*keys} - self._own):
             await self._others.snapshot(rest, name)
 
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
+    async def delete_snapshot(self, volumes: Mapping[str, str], name: str, permit: Permit) -> None:
         await self._host.release_images(self._replica.job)
-        for key in sorted(self._own & {*keys}):
-            await self._volumes.delete_snapshot(self._replica.volumes[key][0], name)
-        if self._others is not None and (rest := {*keys} - self._own):
-            await self._others.delete_snapshot(rest, name)
+        for key in sorted(self._own & volumes.keys()):
+            await self._volumes.delete_snapshot(volumes[key], name, permit)
+        if self._others is not None and (rest := volumes.keys() - self._own):
+            await self._others.delete_snapshot({key: volumes[key] for key in rest}, name, permit)
 
 
 def _user(job: str) -> str:

@@ -19,6 +19,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.registry import config_file
+from kvorum.keep.permit import Permit, Thing
 from kvorum.operations.migration import differences
 from kvorum.operations.rate import RateLimiter
 from kvorum.qemu.transport.serving import serve_locally
@@ -90,16 +91,18 @@ class StorageVolumes(Volumes):
         if await kind.size(id) < size_bytes:
             await GuestDisks.of(kind).grow(id, size_bytes)
 
-    async def free(self, volume: str, job: str) -> None:
+    async def free(self, volume: str, job: str, permit: Permit) -> None:
         if self._is_retired(volume):
             return
         id = VolumeId.parse(volume)
         if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
             files = (config_file(self._store, self._store.node, vmid) for vmid in vmids)
-            await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
+            await self._forget_snapshots(
+                volume, "".join(file.text for file in files if file is not None), permit
+            )
             return
         try:
-            await self._storages.volumes.remove(id, releasing=job)
+            await self._storages.volumes.remove(id, permit, releasing=job)
         except VolumeNeeded as error:
             if not error.is_kept:
                 raise
@@ -127,7 +130,7 @@ class StorageVolumes(Volumes):
             return False
         return True
 
-    async def roll_back(self, volume: str, name: str) -> None:
+    async def roll_back(self, volume: str, name: str, permit: Permit) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         with contextlib.suppress(StorageError, OSError, OverflowError, ValueError):  # the rollback says why
             if kind.format(id) == "qcow2" and await kind.access(is_present_state, kind.file(id), name):
@@ -137,12 +140,13 @@ class StorageVolumes(Volumes):
         except StorageError:
             if kind.capabilities.any_rollback or name not in await Snapshots.of(kind).snapshots(id):
                 raise
-            await self._copy_back(id, name)
+            await self._copy_back(id, name, permit)
         else:
-            await Snapshots.of(kind).rollback(id, name)
+            await Snapshots.of(kind).rollback(id, name, permit)
 
-    async def _copy_back(self, volume: VolumeId, name: str) -> None:
+    async def _copy_back(self, volume: VolumeId, name: str, permit: Permit) -> None:
         """Give a volume a snapshot's content, where another program's newer snapshot forbids a rollback."""
+        permit.check(Thing.of_content(volume))
         volumes, progress = self._storages.volumes, Progress()
         size = await self._storages.of(volume).size(volume)
         async with contextlib.AsyncExitStack() as stack:
@@ -155,11 +159,11 @@ class StorageVolumes(Volumes):
             point, disk = Export(socket, "point"), Export(socket, "disk")
             await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
 
-    async def delete_snapshot(self, volume: str, name: str) -> None:
+    async def delete_snapshot(self, volume: str, name: str, permit: Permit) -> None:
         if not self._is_retired(volume):
-            await Snapshots.of(self._storage_of(volume)).delete_snapshot(VolumeId.parse(volume), name)
+            await Snapshots.of(self._storage_of(volume)).delete_snapshot(VolumeId.parse(volume), name, permit)
 
-    async def _forget_snapshots(self, volume: str, config: str) -> None:
+    async def _forget_snapshots(self, volume: str, config: str, permit: Permit) -> None:
         """Remove the replication snapshots from a former replica, which is now a guest's disk.
 
         Keeps the snapshots that ``config`` lists. Removes nothing if the volume is in use, or is large.
@@ -169,7 +173,7 @@ class StorageVolumes(Volumes):
                 return
             for name in await self.snapshots(volume):
                 if name.startswith(PREFIX) and f"[{name}]" not in config:
-                    await self.delete_snapshot(volume, name)
+                    await self.delete_snapshot(volume, name, permit)
 
     def _is_retired(self, volume: str) -> bool:
         """Returns whether a volume's storage was removed from the cluster."""

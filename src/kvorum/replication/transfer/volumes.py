@@ -5,6 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
+from kvorum.keep.permit import Permit
+
 
 class Volumes(ABC):
     """The storage operations that replicas need. A volume's name is its volume id."""
@@ -46,7 +48,7 @@ class Volumes(ABC):
         """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
 
     @abstractmethod
-    async def free(self, volume: str, job: str) -> None:
+    async def free(self, volume: str, job: str, permit: Permit) -> None:
         """Remove a volume of a job's replica, if it exists and nothing else claims it."""
 
     @abstractmethod
@@ -62,9 +64,9 @@ class Volumes(ABC):
         """Returns whether a volume can return to a snapshot without a copy, and keep its other snapshots."""
 
     @abstractmethod
-    async def roll_back(self, volume: str, name: str) -> None:
+    async def roll_back(self, volume: str, name: str, permit: Permit) -> None:
         """Roll a volume back to a snapshot."""
 
     @abstractmethod
-    async def delete_snapshot(self, volume: str, name: str) -> None:
+    async def delete_snapshot(self, volume: str, name: str, permit: Permit) -> None:
         """Delete a snapshot."""

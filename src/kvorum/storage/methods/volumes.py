@@ -31,6 +31,8 @@ from kvorum.interface import (
     method,
     split_list,
 )
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import identities, names, pins, rights
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
@@ -312,13 +314,14 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     storages = ctx.service(Storages)
     kind = storages.of(volume)
     kind.location(volume)
+    permit = rules.named([Thing.of_volume(volume)])
 
     async def run(log: TaskLog) -> None:
         if kind.entry.shared and names.content(volume) == "images" and not p.force:
             # Guests of any node may claim a shared disk, so this node's copy of the store must be up to date.
             await ctx.store.transact((), who=ctx.identity.name)
         try:
-            existed = await storages.volumes.remove(volume, insist=p.force)
+            existed = await storages.volumes.remove(volume, permit, insist=p.force)
         except VolumeNeeded as error:
             if all(claim.strength is Strength.KEEPS for claim in error.claims):
                 await storages.volumes.check_unneeded(volume, insist=True)  # a linked clone would refuse it

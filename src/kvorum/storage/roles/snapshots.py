@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from abc import abstractmethod
+from typing import final
 
 from kvorum.core.ids import VolumeId
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.roles.disks import GuestDisks
@@ -40,19 +42,31 @@ class Snapshots(GuestDisks):
         if name not in await self.snapshots(volume):
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
 
-    @abstractmethod
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    @final
+    async def rollback(self, volume: VolumeId, name: str, permit: Permit) -> None:
         """Restore the content and size of a volume from a snapshot. The snapshot is kept.
 
         The volume must not be in use. Raises ``StorageError`` in the same cases as ``check_rollback``.
         """
+        permit.check(Thing.of_content(volume))
+        await self._rollback(volume, name)
 
     @abstractmethod
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
+        """Implements ``rollback``."""
+
+    @final
+    async def delete_snapshot(self, volume: VolumeId, name: str, permit: Permit) -> bool:
         """Delete a snapshot, and return whether it existed.
 
         If a guest is using the volume, follow the rules in ``SnapshotBy``.
         """
+        permit.check(Thing.of_snapshot(volume, name))
+        return await self._delete_snapshot(volume, name)
+
+    @abstractmethod
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+        """Implements ``delete_snapshot``."""
 
 
 def no_snapshots(kind: StorageKind, volume: VolumeId) -> StorageError:

@@ -19,6 +19,7 @@ import msgspec
 from kvorum.blocks import storage_daemon
 from kvorum.core import durable, transfer_ports
 from kvorum.core.guest_errors import GuestError, QmpLost
+from kvorum.keep.permit import Permit
 from kvorum.qemu import secret
 from kvorum.qemu.arguments import AWAIT_DAEMON
 from kvorum.qemu.host_resources import HostResources, PlainHostResources
@@ -128,9 +129,9 @@ class ReplicaServer:
         """Returns the block graph of the qcow2 images. Raises ``QmpError``."""
         return OverlayGraph(await self._connected(), self._record.overlays)
 
-    async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete a snapshot of some of ``self.keys``. All requests wait meanwhile. Raises ``QmpError``."""
-        await self._execute(storage_daemon.delete_snapshot(keys, name))
+    async def delete_snapshot(self, volumes: Mapping[str, str], name: str, permit: Permit) -> None:
+        """Delete a snapshot of some volumes, by key. All requests wait meanwhile. Raises ``QmpError``."""
+        await self._execute(storage_daemon.delete_snapshot(volumes, name, permit))
 
     async def set_active(self, active: bool) -> None:
         """Take or give up the images. Raises ``QmpError``.

@@ -150,9 +150,10 @@ class Vm:
         return self.run("sh", "-euc", script, **options).stdout
 
     def python(self, script: str, *arguments: str, **options: Any) -> str:
-        """Run a Python script that may import Kvorum and ``memory_store``, and return its output."""
-        if _STORE.stem in script:
-            self.shell(f"mkdir -p /opt; cat >/opt/{_STORE.name}", input=_STORE.read_text())
+        """Run a Python script that may import Kvorum, ``memory_store`` and ``permits``. Returns stdout."""
+        for helper in (_STORE, _STORE.with_name("permits.py")):
+            if helper.stem in script:
+                self.shell(f"mkdir -p /opt; cat >/opt/{helper.name}", input=helper.read_text())
         return self.run("env", "PYTHONPATH=/opt", PYTHON, "-", *arguments, input=script, **options).stdout
 
     def start_udev(self) -> None:

@@ -25,6 +25,7 @@ from child_processes import children_with
 from generators.declarations import all_methods
 from guests_world import Lines
 from memory_store import MemoryStore
+from permits import ANYTHING
 from plain_containers import held_elsewhere
 from tenants import Rights
 from three_nodes import until
@@ -167,7 +168,7 @@ async def test_files_written_to_the_tree_are_on_the_running_containers_volumes(
     folder = mounted["rootfs"].path.parent.stat()
     assert (folder.st_uid, folder.st_gid, folder.st_mode & 0o777) == (0, 0, 0o700)
     with pytest.raises(KvorumError, match="the running CT 100 has it open"):
-        await node.storages.volumes.remove(mounted["mp0"].volume, insist=True)
+        await node.storages.volumes.remove(mounted["mp0"].volume, ANYTHING, insist=True)
 
 
 async def test_a_new_volume_stays_thin_and_is_listed_as_a_containers(node: Node) -> None:

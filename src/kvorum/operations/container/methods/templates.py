@@ -24,6 +24,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.operations.container.pulling import check_registry, checked_pull
 from kvorum.storage import names
 from kvorum.storage.arrival import destination_of
@@ -181,7 +183,7 @@ async def remove(ctx: Context, p: Removal) -> None:
             {"template_path": f"'{p.template_path[:80]}' is not a template; write STORAGE:vztmpl/NAME"}
         )
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
-    if not await ctx.service(Storages).volumes.remove(volume):
+    if not await ctx.service(Storages).volumes.remove(volume, rules.named([Thing.of_volume(volume)])):
         raise StorageError(f"template '{volume}' does not exist; 'pveam list {volume.storage}' lists them")
 
 

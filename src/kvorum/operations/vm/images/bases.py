@@ -18,6 +18,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.task_lines import detail
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError, StorageKind, Storages, names
 from kvorum.storage.claims import VolumeNeeded
@@ -83,10 +85,11 @@ class ImageBases:
         pattern = re.compile(rf"image-{re.escape(image)}-(?!{keep or '$'})[0-9a-f]{{16}}")
         listed = await self._storages.content(kind.id, OWNER, ("images",))
         found = [id for each in listed if pattern.fullmatch(names.rest(id := VolumeId.parse(each.volid)))]
+        permit = rules.scratch(map(Thing.of_volume, found))  # copies of a download; their clones claim them
         for volume in found:
             try:
                 async with self._turn(kind):
-                    await self._storages.volumes.remove(volume)
+                    await self._storages.volumes.remove(volume, permit)
                 log.line(detail(f"removed '{volume}', which no VM needs"))
             except VolumeNeeded as error:
                 log.line(f"keeping '{volume}', because {error.reasons}")

@@ -21,6 +21,8 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.core.recovery import Finisher, Log, Pending
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 
@@ -110,8 +112,9 @@ class PartialCopies:
         volume = VolumeId.parse(disk.volume)
         if all(entry.id != volume.storage for entry in self._storages.config().entries):
             return
+        permit = rules.scratch([Thing.of_volume(volume)])
         try:
-            if await self._storages.volumes.remove(volume, releasing=source):
+            if await self._storages.volumes.remove(volume, permit, releasing=source):
                 log_line(f"removed the incomplete copy '{volume}'")
         except VolumeNeeded as error:
             if not error.is_kept:

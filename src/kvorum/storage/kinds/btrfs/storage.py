@@ -74,9 +74,9 @@ class BtrfsStorage(DirectoryStorage):
     def path(self, volume: VolumeId) -> Path:
         return self._subvolume_path(volume) / _DISK_FILE if _is_subvolume(volume) else super().path(volume)
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         if not _is_subvolume(volume):
-            return await super().free(volume)
+            return await super()._free(volume)
         await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
         return await asyncio.shield(asyncio.to_thread(_remove, self._subvolume_path(volume)))
 
@@ -97,12 +97,12 @@ class BtrfsStorage(DirectoryStorage):
             volume, lambda: subvolumes.snapshot(subvolume, _snapshot_path(subvolume, name), read_only=True)
         )
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
         subvolume = self._subvolume_path(volume)
         await self._call(volume, lambda: _roll_back(subvolume, _snapshot_path(subvolume, name)))
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if name not in await self.snapshots(volume):
             return False
         await self._call(

@@ -229,7 +229,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         disk = DiskName.parse(volume.name)
         return disk.format if disk else "vmdk" if _VMDK.fullmatch(volume.name) else "raw"
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         path, disk = self.path(volume), DiskName.parse(volume.name)
         if volume.name.startswith("backup/"):
             await asyncio.to_thread(attributes.remove_sidecars, path, volume)
@@ -264,7 +264,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             await self.check_format(volume)
             await operations.make_snapshot(self.path(volume), name)
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
         if self._snapshots_by_copy(volume):
             await asyncio.shield(asyncio.to_thread(copied_snapshots.roll_back, self.path(volume), name))
@@ -272,7 +272,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             await self.check_format(volume)
             await operations.apply_snapshot(self.path(volume), name)
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if self._snapshots_by_copy(volume):
             await self._must_exist(volume)
             return await asyncio.shield(asyncio.to_thread(copied_snapshots.delete, self.path(volume), name))
@@ -333,7 +333,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             await self._mark(new_volume)
             await asyncio.to_thread(operations.make_durable, self.path(new_volume))
         except BaseException:
-            await self.free(new_volume)
+            await self._free(new_volume)
             raise
         return new_volume
 

@@ -140,7 +140,7 @@ class EsxiStorage(StorageKind):
                 return listed.size
         raise NoVolume(f"'{volume}' is not a VM of the host; 'pvesm list {self.id}' lists them")
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         raise StorageError(f"Kvorum changes nothing on an ESXi host; remove '{volume}' with VMware's tools")
 
     def _no_disks(self) -> StorageError:

@@ -121,7 +121,7 @@ class IscsiStorage(GuestDisks, Activation):
         await self.size(volume)
         yield Source(self.path(volume), "raw")
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         raise StorageError(f"'{volume}' is a LUN, which only its iSCSI server can remove")
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:

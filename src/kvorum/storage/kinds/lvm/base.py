@@ -148,7 +148,7 @@ class LogicalStorage(DiskStorage, Activation, Bases):
     def _check_removable(self, volume: VolumeId, disk: Logical) -> None:
         in_use.check_not_in_use(str(volume), self.path(volume))
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         name = self._name(volume)
 
         def remove() -> bool:

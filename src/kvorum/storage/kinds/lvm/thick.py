@@ -149,7 +149,7 @@ class LvmStorage(LogicalStorage):
             )
         super()._check_removable(volume, disk)
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         def prepare() -> int:
             disk = self._find(self.report(), self._name(volume))
             if disk is None or _erasing_node(disk):
@@ -169,7 +169,7 @@ class LvmStorage(LogicalStorage):
 
         if is_on(self.entry.options.get("saferemove")):
             await erasing.erase(self.path(volume), await self.group.call(prepare))
-        return await super().free(volume)
+        return await super()._free(volume)
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
         name, spare = self._name(volume), GROWTH + volume.name

@@ -187,7 +187,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
 
         await self._change(take)
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         disk = self._name(volume)
 
         def replace_disk() -> None:
@@ -201,7 +201,7 @@ class LvmThinStorage(LogicalStorage, Snapshots, LinkedClones):
 
         await self._change(replace_disk)
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         def delete() -> bool:
             report = self.report()
             self._require(report, volume)

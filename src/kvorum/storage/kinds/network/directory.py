@@ -135,9 +135,9 @@ class NetworkStorage(DirectoryStorage):
         )
         return cast(VolumeId, volume)
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         self.path(volume)
-        return cast(bool, await self._call("free", volume))
+        return cast(bool, await self._call("_free", volume))
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         self.reassigned_name(volume, vmid, rest)
@@ -151,14 +151,14 @@ class NetworkStorage(DirectoryStorage):
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
         await self._call("check_rollback", volume, name)
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         await self._check_not_locked(volume)
-        await self._call("rollback", volume, name)
+        await self._call("_rollback", volume, name)
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if not self._snapshots_by_copy(volume):
             await self._check_not_locked(volume)
-        return cast(bool, await self._call("delete_snapshot", volume, name))
+        return cast(bool, await self._call("_delete_snapshot", volume, name))
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         return cast(frozenset[str], await self._call("snapshots", volume))

@@ -143,7 +143,7 @@ class PbsStorage(BackupStorage[Snapshot]):
     async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
         await self._change_notes(self._name(volume), lambda notes, _: join_notes(notes, verification))
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         name = self._name(volume)
         if (row := (await self.rows(name.vmid, name.type)).get(name)) is None:
             return False

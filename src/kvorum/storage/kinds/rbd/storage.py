@@ -216,7 +216,7 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones, 
             raise StorageError(f"'{volume}' has {size} bytes and can't be shrunk")
         await self.client.call("grow", self._image(volume), _whole_sectors(size_bytes))
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         if clones := await self.clones(volume):
             raise has_clones_error(volume, clones)
         try:
@@ -286,11 +286,11 @@ class RbdStorage(DiskStorage, Activation, RemoteDisks, Snapshots, LinkedClones, 
         except ImageExists:
             raise StorageError(f"'{volume}' already has a snapshot '{name}'") from None
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
         await self.client.call("rollback", self._image(volume), name, deadline_s=None)
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         return name != BASE and await self.client.call("delete_snapshot", self._image(volume), name)
 
     @contextlib.asynccontextmanager

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -15,6 +15,8 @@ import msgspec
 from kvorum.core import clock, durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
@@ -282,7 +284,7 @@ class ResticStorage(BackupStorage[Snapshot]):
     def keeps_all(self) -> bool:
         return self.entry.flag(APPEND_ONLY)
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         catalog = await self.catalog()
         if (backup := catalog.named(volume.name)) is None:
             return False
@@ -295,13 +297,22 @@ class ResticStorage(BackupStorage[Snapshot]):
             with contextlib.suppress(StorageError):  # a full storage must allow the removal
                 await self._add_record(_change_record(base, suspects=tuple(damage)), LOCK_WAIT_S)
         try:
-            await self.forget(left.garbage)
+            await self.forget(left.garbage, self._garbage_permit(left))
         except RepositoryLocked:
             await self._postponed.change(add=[backup.snapshot.id])
         return True
 
-    async def forget(self, snapshots: Sequence[str]) -> None:
+    def things(self, snapshots: Iterable[str]) -> list[Thing]:
+        """Returns some of the repository's snapshots, as a permit names them."""
+        return [Thing.of_snapshot(self.id, id) for id in snapshots]
+
+    def _garbage_permit(self, catalog: Catalog) -> Permit:
+        listed = self.things(each.snapshot.id for each in catalog.backups)
+        return rules.released(self.things(catalog.garbage), listed=listed)
+
+    async def forget(self, snapshots: Sequence[str], permit: Permit) -> None:
         """Remove snapshots, whose space the next ``reclaim`` on this node frees. Raises ``StorageError``."""
+        permit.check(*self.things(snapshots))
         with contextlib.suppress(OSError):  # then a later removal frees the space
             await durable.in_thread(durable.write, self._needs_pruning, b"")
         try:
@@ -320,12 +331,13 @@ class ResticStorage(BackupStorage[Snapshot]):
     async def reclaim(self, log: Callable[[str], None], *, storage_is_full: bool = False) -> None:
         if self.keeps_all or await asyncio.to_thread(self._is_empty):
             return
-        garbage = (await self.catalog()).garbage
+        catalog = await self.catalog()
+        garbage = catalog.garbage
         if not (garbage or storage_is_full or await asyncio.to_thread(self._needs_pruning.exists)):
             return
         try:
             if garbage:
-                await self.forget(garbage)
+                await self.forget(garbage, self._garbage_permit(catalog))
             else:
                 await asyncio.to_thread(self.repository.remove_stale_locks)
             log(f"freeing unused space on storage '{self.id}'")
@@ -356,8 +368,10 @@ class ResticStorage(BackupStorage[Snapshot]):
         before = {each.snapshot.id for each in (await self.catalog()).backups if each.is_repaired}
         await self.run_with_watchdog(self.repository.follow("repair", "snapshots", log=log))
         catalog = await self.catalog()
-        if old := [*catalog.replaced(before), *catalog.garbage]:
-            await self.forget(old)
+        replaced = catalog.replaced(before)
+        if old := [*replaced, *catalog.garbage]:
+            rewritten = rules.duplicate(self.things(replaced), is_elsewhere=True)
+            await self.forget(old, rewritten | self._garbage_permit(catalog))
         return True
 
     def _is_empty(self) -> bool:

@@ -192,7 +192,7 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
     def format(self, volume: VolumeId) -> str:
         return "raw"
 
-    async def free(self, volume: VolumeId) -> bool:
+    async def _free(self, volume: VolumeId) -> bool:
         if clones := await self.clones(volume):
             raise has_clones_error(volume, clones)
         await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
@@ -239,11 +239,11 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
                 f"than '{name}'; {'; '.join(steps)}"
             )
 
-    async def rollback(self, volume: VolumeId, name: str) -> None:
+    async def _rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
         await durable.in_thread(self._datasets.roll_back, self._dataset(volume), name)
 
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+    async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if name not in await self.snapshots(volume):
             return False
         snapshot = f"{self._dataset(volume)}@{name}"
