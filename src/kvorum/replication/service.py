@@ -54,7 +54,7 @@ async def running(
     work = reconciler.running(
         tests.reconciler, sessions.reconciler, verifier.reconciler, spent.reconciler, inventory.reconciler,
         failovers.waker, keeper.waker, watch.points, watch.volumes, receiver.reserve_watch,
-        last_state_ids.publisher(store, last_states),
+        last_state_ids.publisher(store, last_states), keeper.tenures.reconciler,
     )  # fmt: skip
     async with AsyncExitStack() as stack:
         for service in (receiver, last_states, sender, tests, sessions):

@@ -67,9 +67,10 @@ class PrimaryGuard(Participant):
             await off_nodes.forget(store, [store.node])
         if kind in (Kind.START, Kind.READ_DISKS):
             await self._keeper.tenures.note(vmid)
-        if kind is Kind.MIGRATE and record is not None and record.primary == store.node:
+        if kind is Kind.MIGRATE and primary.node_of(store, vmid) in ("", store.node):
             await self._keeper.tenures.end(vmid)
-            self._keeper.finisher.needs_recovery.set()  # the guest may stay
+            if record is not None:
+                self._keeper.finisher.needs_recovery.set()  # the guest may stay
         if kind in (Kind.CREATE, Kind.RESTORE) and self._registry.owner(vmid) is None:
             await self._disown_copies(vmid, operation.who)
         config = self._away(vmid) if writes_primary or kind is Kind.CONFIGURE else None

@@ -49,14 +49,13 @@ from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
 from kvorum.replication.records import carried, failover, primary
 from kvorum.replication.records.config import jobs_of, sync_job
+from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.index import Index, LastState
 from kvorum.replication.records.primary import FailoverClaims
-from kvorum.replication.records.record import Failover, Role, last_state_name
+from kvorum.replication.records.record import Failover, Record, Role, last_state_name
 from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica, same_guest
-from kvorum.replication.records.retention import in_disks
 from kvorum.replication.records.states import Relation, State, relation
 from kvorum.replication.transfer.messages import KEPT
-from kvorum.replication.transfer.old_disks import point_of
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
@@ -149,7 +148,7 @@ class LastStates(Keeper):
         if is_away and vmid in await self.tenures.all():
             job = next((job.id for job in jobs_of(store, vmid) if job.target == node), "")
             async with self._holding(job, held):
-                await self._end_tenure(vmid, job, own)
+                await self._end_tenure(vmid, job)
 
     def _holding(self, job: str, held: str | None) -> contextlib.AbstractAsyncContextManager[None]:
         return contextlib.nullcontext() if job == held else self._receiver.exclusive(job, while_served=True)
@@ -163,22 +162,46 @@ class LastStates(Keeper):
         if record.job in self._conversions or await self._recorded(record) is not None:
             return
         # Its last state may have been deleted while the caller waited for the replica.
-        present = (each for each in failover.of(store, vmid) if each.source == record.source)
+        present = [each for each in failover.of(store, vmid) if each.source == record.source]
         record = next((each for each in present if each.last_state == record.last_state), record)
         file = self._manager.registry.find_file(vmid)
         is_primary = primary.node_of(store, vmid) in ("", store.node)
+        tenure = (await self.tenures.all()).get(vmid)
+        own_note = tenure if not is_primary and record in present[:1] else None
+        if own_note is not None:
+            record = await self._corrected(record, own_note)
         in_use = names_in(file.text) if file is not None and is_primary else frozenset()
         await self._edit(vmid, lambda index: index.marked(record.volumes.values(), is_expendable=False))
         if left := {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}:
             # With forced quorum, the VM may have gone on here without the others' knowledge.
-            tenure = (await self.tenures.all()).get(vmid)
             is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
             is_known = is_known and record.state is not None and not is_primary
             state = record.state if is_known and await self._are_untouched(vmid, left) else None
             new = msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state)
-            await self._add(msgspec.structs.replace(new, points=_points_left(record, tenure, left)))
+            if own_note is not None and failover.guest_of(store, record) is None:  # its id may be in use
+                new = msgspec.structs.replace(
+                    new, config=own_note.config, uuid=own_note.uuid, identity=own_note.identity
+                )
+            points = tenure.points_left(record, left) if tenure is not None else ()
+            await self._add(msgspec.structs.replace(new, points=points))
 
-    async def _end_tenure(self, vmid: int, job: str, failovers: Iterable[Failover]) -> None:
+    async def _corrected(self, record: Failover, tenure: Tenure) -> Failover:
+        """Have a failover's entry list the disks that its guest has really used on this node.
+
+        After a rescue, the entry comes from a node that may have slept through changes.
+        """
+        store, volumes = self._manager.store, dict[str, str]()
+        found = failover.guest_of(store, record)
+        # Otherwise, the volumes are another guest's, for which ``_end_tenure`` keeps them.
+        if found is None or tenure.identity == self._receiver.identity(record.vmid):
+            volumes = tenure.really_used(record.volumes, found and found[1], read_shared_storages(store))
+        if volumes == record.volumes:
+            return record
+        node, name = store.node, record.last_state
+        await primary.update(store, record.vmid, lambda now: now.with_old_disks(node, name, volumes))
+        return Record("", failovers=(record,)).with_old_disks(node, name, volumes).failovers[0]
+
+    async def _end_tenure(self, vmid: int, job: str) -> None:
         """Keep the disks of a primary that this node had, if the store does not know how it has left."""
         store, tenure = self._manager.store, (await self.tenures.all()).get(vmid)
         record, owner = primary.read(store, vmid), self._manager.registry.owner(vmid)
@@ -186,8 +209,10 @@ class LastStates(Keeper):
             record and store.node in (record.primary, record.promotion and record.promotion.node)
         ):
             return
+        if record is None and {*store.membership.nodes} - {*store.membership.online}:
+            return  # an absent node may still have the record, and go on with it
         known = {name for state in await self.of(vmid) for name in state.unchanged_volumes.values()}
-        for each in failovers:
+        for each in (each for each in failover.of(store, vmid) if each.settled and each.source == store.node):
             known.update(each.volumes.values() if await self._recorded(each) is None else ())
         if record is not None and owner is not None and known.isdisjoint(tenure.volumes.values()):
             await self._keep_forgotten(tenure, job)
@@ -751,12 +776,3 @@ class LastStates(Keeper):
             lost_snapshots=record.stale_snapshots, config=file.text if file else "",
             identity=self._receiver.identity(record.vmid),
         )  # fmt: skip
-
-
-def _points_left(record: Failover, tenure: Tenure | None, disks: Mapping[str, str]) -> tuple[Point, ...]:
-    """Returns the restore points that a guest had in its ``disks`` on this node when it failed over."""
-    if tenure is None:
-        return ()
-    snapshots = in_disks(parse_config(record.vmid, tenure.config), record.job)
-    own = {name: name for name in disks.values()}
-    return tuple(point_of(each, own) for each in snapshots if each.name in record.stale_snapshots)

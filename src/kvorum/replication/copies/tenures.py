@@ -1,14 +1,15 @@
 """Notes on this node's own disk which primaries it has, because the store can forget that.
 
 ``pvecm adopt`` on another node may undo a failover or a migration. The note then tells the returning node
-that its volumes have writes of their own, and ``LastStates`` keeps them.
+that its volumes have writes of their own, and ``LastStates`` keeps them. It also says which volumes the guest
+has really used, and whose they are, because the other node may have slept through a change.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import msgspec
@@ -17,14 +18,23 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.reconciler import Reconciler
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import local_disks
 from kvorum.guests.gate import Kind
+from kvorum.guests.registry import config_file
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.records import primary
 from kvorum.replication.records.contents import read_shared_storages, uuid_of
+from kvorum.replication.records.record import Failover
+from kvorum.replication.records.replica import Point
+from kvorum.replication.records.retention import in_disks
 from kvorum.replication.records.states import History
+from kvorum.replication.transfer.old_disks import point_of
 from kvorum.storage import identities
+from kvorum.storage.claims import names_in
 
 log = logging.getLogger(__name__)
 
@@ -41,14 +51,46 @@ class Tenure(msgspec.Struct, frozen=True, kw_only=True):
     uuid: str
     identity: str
 
+    def really_used(
+        self, listed: Mapping[str, str], guest: GuestConfig | None, shared: Collection[str]
+    ) -> dict[str, str]:
+        """Returns a failover's volumes, with those of this note for the disks that its ``guest`` has now.
+
+        A volume that was no such disk any more stays listed, under a key that is no disk's.
+        """
+        disks = local_disks(parse_config(self.vmid, self.config), shared)
+        noted = {key: disk.file for key, disk in disks.items() if not is_foreign(self.vmid, disk)}
+        keys = listed.keys() & (guest.disks if guest is not None else noted)
+        volumes = {key: noted[key] for key in listed if key in keys and key in noted}
+        rest = {key: name for key, name in listed.items() if name not in volumes.values()}
+        return volumes | {f"former-{key}" if key in keys else key: name for key, name in rest.items()}
+
+    def points_left(self, record: Failover, disks: Mapping[str, str]) -> tuple[Point, ...]:
+        """Returns the restore points that the guest had in its ``disks`` on this node when it failed over."""
+        snapshots = in_disks(parse_config(self.vmid, self.config), record.job)
+        own = {name: name for name in disks.values()}
+        return tuple(point_of(each, own) for each in snapshots if each.name in record.stale_snapshots)
+
+    def differs(self, other: Tenure) -> bool:
+        """Returns whether another note is worth a write. Settings that name no volume are not."""
+        is_alike = msgspec.structs.replace(self, config=other.config) == other
+        return not is_alike or (self != other and names_in(self.config) != names_in(other.config))
+
 
 class Tenures:
-    """Keeps a ``Tenure`` for each guest with a record of copies whose primary is on this node."""
+    """Keeps a ``Tenure`` for each guest with a record of copies whose primary is on this node.
+
+    While a node is absent, a note outlasts its record, and passes to the next guest with its id.
+    """
 
     def __init__(self, manager: GuestManager, folder: Path) -> None:
         self._manager, self._store, self._folder = manager, manager.store, folder
         self._locks = KeyedLocks[int]()
         self._notes: dict[int, Tenure] | None = None
+        self._versions: dict[int, int] = {}
+        """The version of each guest's configuration at the last ``refresh``."""
+        guests = self._store.on_files(f"nodes/{self._store.node}/")
+        self.reconciler = Reconciler("notes of this node's disks", self.refresh, on=[guests])
 
     async def all(self) -> dict[int, Tenure]:
         """Returns the notes by guest."""
@@ -58,6 +100,14 @@ class Tenures:
             self._notes = notes if self._notes is None else self._notes
         return self._notes
 
+    async def refresh(self) -> None:
+        """Update the notes of the guests whose configurations have changed. Raises ``KvorumError``."""
+        store, known, self._versions = self._store, self._versions, {}
+        for vmid in list(await self.all()):
+            file = config_file(store, store.node, vmid)
+            if file is not None and (known.get(vmid) == file.version or await self.note(vmid)):
+                self._versions[vmid] = file.version
+
     async def note(self, vmid: int) -> bool:
         """Update the note of a guest that is here with its primary. Returns ``False`` if that has to wait.
 
@@ -66,22 +116,30 @@ class Tenures:
         """
         store, registry, notes = self._store, self._manager.registry, await self.all()
         async with self._locks[vmid]:
-            record = primary.stored(store, vmid)
-            if record is None or record.primary != store.node or not registry.exists(vmid):
+            record, old = primary.stored(store, vmid), notes.get(vmid)
+            if (record or old) is None or not registry.exists(vmid):
+                return True
+            if primary.node_of(store, vmid) not in ("", store.node):
                 return True
             busy = self._manager.gate.busy(vmid)
             if registry.lock(vmid) == "migrate" or (busy is not None and busy.kind is Kind.MIGRATE):
                 return False
-            if (old := notes.get(vmid)) is not None and record.history.revives(old.history):
-                await primary.doubt(store, vmid)  # the store has forgotten that these disks have gone back
+            if record is not None and old is not None and self._contradicts(old, record.history):
+                await primary.doubt(store, vmid)
             try:
                 new = self._present(vmid, primary.history(store, vmid))
-                if old is None or msgspec.structs.replace(old, config=new.config) != new:
+                if old is None or old.differs(new):
                     await durable.in_thread(self._intent(vmid).write, new)
                     notes[vmid] = new
             except (KvorumError, OSError) as error:  # the guest must be able to start all the same
                 log.warning("can't note that this node has the disks of guest %d: %s", vmid, error)
             return True
+
+    def _contradicts(self, note: Tenure, history: History) -> bool:
+        """Returns whether the store has forgotten that the disks have gone back, or are another guest's."""
+        if note.identity != identities.token_of(self._store, note.vmid):
+            return bool(history.timelines)
+        return history.revives(note.history)
 
     async def end(self, vmid: int) -> None:
         """Remove a guest's note. Raises ``KvorumError``."""

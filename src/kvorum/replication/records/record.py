@@ -380,6 +380,17 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True):
 
         return replace(self, failovers=tuple(map(changed, self.failovers)))
 
+    def with_old_disks(self, node: str, last_state: str, volumes: Mapping[str, str]) -> Record:
+        """Returns the record after ``node`` has said which disks a failover has really left there."""
+
+        def changed(failover: Failover) -> Failover:
+            if (failover.source, failover.last_state) != (node, last_state):
+                return failover
+            kept = {name: each for name, each in failover.kept_snapshots.items() if name in volumes.values()}
+            return replace(failover, volumes=volumes, kept_snapshots=kept, state=None)
+
+        return replace(self, failovers=tuple(map(changed, self.failovers)))
+
     def forgetting(self, failover: Failover) -> Record:
         """Returns the record without a failover."""
         return replace(self, failovers=tuple(each for each in self.failovers if each != failover))
