@@ -35,6 +35,11 @@ def duplicate(things: Iterable[Thing], *, is_elsewhere: bool) -> Permit:
     return Permit(things if is_elsewhere else ())
 
 
+def vanished(things: Iterable[Thing], *, found: Iterable[Thing]) -> Permit:
+    """Permits a record to drop the states that their storage has lost."""
+    return _except(things, found)
+
+
 def released(things: Iterable[Thing], *, listed: Iterable[Thing]) -> Permit:
     """Permits the clean-up of what a record no longer lists. The record has dropped it for a permit."""
     return _except(things, listed)

@@ -11,6 +11,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move.rescan import all_volumes
@@ -82,12 +84,17 @@ class Removal:
             unreferenced_volumes = [
                 each for each in filter(may_remove, found) if await self._is_own(each, log)
             ]
+            permit = rules.named(map(Thing.of_volume, (*own_volumes(config), *unreferenced_volumes)))
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
-            async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
+            async with self._unfinished.operation(
+                vmid, "destroy", volumes=own_volumes(config), permit=permit, log=log
+            ):
                 await self._manager.registry.destroy(vmid, self._manager.cluster_files, purge=purge, who=who)
             # Leaving this block removes the unreferenced volumes. They have an operation of their own,
             # because they must be kept if the configuration can't be removed.
-            async with self._unfinished.operation(vmid, "destroy", volumes=unreferenced_volumes, log=log):
+            async with self._unfinished.operation(
+                vmid, "destroy", volumes=unreferenced_volumes, permit=permit, log=log
+            ):
                 pass
 
     async def _is_own(self, volume: VolumeId, log: TaskLog) -> bool:

@@ -296,7 +296,7 @@ async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was
     if fault == "storage.cfg":
         await store.write("storage.cfg", "")
     elif fault == "record":
-        await lost.replication.replicas.remove("100-0")
+        await lost.replication.replicas.remove("100-0", ANYTHING)
     else:
         full = StorageError("qemu-img: No space left on device")
         monkeypatch.setattr(StorageVolumes, "roll_back", AsyncMock(side_effect=full))

@@ -19,6 +19,7 @@ from built import services_in
 from depth import SOAK
 from failover_records import with_failover
 from memory_store import MemoryStore
+from permits import ANYTHING
 from plain_containers import create, needs_mounts
 from three_nodes import TaskFailed, ThreeNodes, until
 
@@ -486,7 +487,9 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "import": {"the import of '/web.vmx'": recorded(lambda case: _partial_copy(case, "/web.vmx"))},
     "operation": {
         "the operation 'import' of VM 900": lambda case: (
-            case.cluster["n1"].service(Unfinished).operation(OTHER, "import", volumes=[case.volume])
+            case.cluster["n1"]
+            .service(Unfinished)
+            .operation(OTHER, "import", volumes=[case.volume], permit=ANYTHING)
         )
     },
     "open": {"a backup has it open": lambda case: case.storages.volumes.open(case.volume, "a backup")},
@@ -658,7 +661,11 @@ async def test_a_recovery_keeps_the_local_disks_of_a_guest_that_was_taken_from_t
 async def test_a_failed_operation_for_a_guest_of_another_node_leaves_no_disk(cluster: ThreeNodes) -> None:
     case = await Case.new(cluster, OTHER)
     with pytest.raises(KvorumError):
-        async with cluster["n1"].service(Unfinished).operation(OTHER, "take over", volumes=[case.volume]):
+        async with (
+            cluster["n1"]
+            .service(Unfinished)
+            .operation(OTHER, "take over", volumes=[case.volume], permit=ANYTHING)
+        ):
             raise KvorumError("failed")
     assert not case.survived
 

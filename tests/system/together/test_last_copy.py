@@ -384,7 +384,7 @@ async def test_the_saving_of_a_last_state_ends_with_its_daemon_and_is_done_again
 async def test_a_replica_that_can_not_be_removed_is_reported_with_the_reason(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def refuse(volume: str, job: str) -> None:
+    async def refuse(*arguments: object) -> None:
         raise KvorumError("the file system is read-only")
 
     async def problems() -> list[str]:

@@ -1,9 +1,13 @@
 """Tests the index of states."""
 
 import pytest
+from msgspec.structs import replace
+from permits import ANYTHING
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Unreadable
+from kvorum.keep import rules
+from kvorum.keep.permit import NotPermitted, Thing
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.indexes import Indexes, LastStateClaims, ReplicaClaims
 from kvorum.replication.records.replica import Point, Replica
@@ -46,5 +50,28 @@ async def test_a_damaged_index_stays_and_claims_its_volumes_until_it_is_repaired
 
 
 def test_a_guest_without_states_has_no_file(indexes):
-    indexes.edit(100, lambda index: index.with_records((), ()))
+    indexes.edit(100, lambda index: index.with_records((), ()), ANYTHING)
     assert not indexes.path(100).exists() and not indexes.all()
+
+
+@pytest.mark.parametrize(
+    ("change", "name"),
+    [
+        (lambda index: index.without_replica("100-0"), "replica-n"),
+        (lambda index: index.with_replica(replace(index.named().replica("100-0"), points=())), "replica-n"),
+        (lambda index: index.without_last_state(index.records.last_states[0].id), "s"),
+    ],
+)
+def test_an_index_loses_a_state_only_for_a_permit_that_names_it(indexes, change, name):
+    before = indexes.path(100).read_text()
+    with pytest.raises(NotPermitted, match=f"'{name}' of guest 100 stays"):
+        indexes.edit(100, change, rules.named([Thing.of_state(100, "other"), Thing.of_state(101, name)]))
+    assert indexes.path(100).read_text() == before
+    indexes.edit(100, change, rules.named([Thing.of_state(100, name)]))
+    assert Thing.of_state(100, name) not in indexes.of(100).records.states()
+
+
+def test_a_state_that_passes_to_another_job_needs_no_permit(indexes):
+    aside = replace(indexes.replica("100-0"), job="100-900")
+    indexes.edit(100, lambda index: index.with_replica(aside).without_replica("100-0"))
+    assert indexes.of(100).records.replicas == (aside,)

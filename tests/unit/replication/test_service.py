@@ -12,6 +12,7 @@ import pytest
 from built import services_in
 from driven_clock import elapse
 from memory_store import MemoryStore
+from permits import ANYTHING
 
 from kvorum.core import clock
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -49,7 +50,7 @@ async def test_a_node_has_timers_only_while_it_has_a_replica(node: Services) -> 
     assert announcement.decode(announcement.published(store))["n1"]
     await elapse(30)
     assert replicas.watch.call_count >= 3 and replicas.check.call_count == 1
-    await replicas.remove("100-0")
+    await replicas.remove("100-0", ANYTHING)
     await elapse(30)
     assert not announcement.decode(announcement.published(store))["n1"]
     assert not clock.current()._alarms

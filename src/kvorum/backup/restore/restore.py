@@ -44,6 +44,8 @@ from kvorum.guests.config.references import own_volumes, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.destroy import Removal
@@ -174,10 +176,16 @@ class Restores:
         async with off, keeping or contextlib.nullcontext(), self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
+            permit = rules.named(map(Thing.of_volume, old_volumes))
             async with (
                 self._storages.space.reserve(prepared.needs(old_volumes)) as room,
                 self._unfinished.operation(
-                    vmid, "restore", volumes=old_volumes, creates_guest=existing is None, log=log
+                    vmid,
+                    "restore",
+                    volumes=old_volumes,
+                    permit=permit,
+                    creates_guest=existing is None,
+                    log=log,
                 ) as operation,
             ):
                 before = existing

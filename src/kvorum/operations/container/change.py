@@ -28,6 +28,8 @@ from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.running import LogLine
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.new_volumes import NewVolumes
 from kvorum.operations.container.variables import VariableChange
@@ -92,8 +94,9 @@ class ContainerChanges:
             await new.check()
             marked = frozenset() if running else config.to_destroy - change.revert
             dropped = volumes_at(config, (change.delete & config.unused.keys()) | marked)
+            permit = rules.named(map(Thing.of_volume, dropped))
             async with self._unfinished.operation(
-                vmid, "change of the configuration", volumes=dropped
+                vmid, "change of the configuration", volumes=dropped, permit=permit
             ) as record:
                 change = replace(change, changes={**change.changes, **await new.create(record, log.info)})
                 after = staged(config, change, _is_free) if running else applied_to_stopped(config, change)

@@ -26,6 +26,8 @@ from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, Card, ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.container_runner import until_installed
 from kvorum.lifecycle.manager import GuestManager
@@ -214,12 +216,14 @@ class Creation:
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
         old_volumes = own_volumes(before) if before is not None else []
+        permit = rules.named(map(Thing.of_volume, old_volumes))
         async with (
             self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
                 vmid,
                 operation.purpose,
                 volumes=old_volumes,
+                permit=permit,
                 creates_guest=before is None,
                 type=GuestType.CONTAINER,
                 log=log,

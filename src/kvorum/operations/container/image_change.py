@@ -34,6 +34,8 @@ from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, ContainerConfig, Mount, program_lines
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.creation import check_added
@@ -166,8 +168,9 @@ class ImageChange:
                 log.line(result(f"{config.label} has this image already"))
                 return
             pruned = volumes_at(config, previous_keys(config)) if operation.destroys else []
+            permit = rules.named(map(Thing.of_volume, pruned))
             async with self._ctx.service(Unfinished).operation(
-                vmid, operation.purpose, volumes=pruned, log=log
+                vmid, operation.purpose, volumes=pruned, permit=permit, log=log
             ) as record:
                 root = await self._next_root(config, target, record, log)
                 if runs := manager.running(vmid) is not None:

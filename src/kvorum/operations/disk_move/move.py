@@ -32,6 +32,8 @@ from kvorum.guests.config.references import check_own
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move import mirror, switch
 from kvorum.operations.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
@@ -129,9 +131,12 @@ class Mover:
             size, format = guest_visible_bytes(key, size), self._format(options, source.format(old))
             need = await self._storages.volumes.need_of_copy(old, size, target, format)
             need = replace(need, replaces=bool(to_remove) and old.storage == target.id)
+            permit = rules.named(map(Thing.of_volume, to_remove))
             async with (
                 self._storages.space.reserve([need]) as room,
-                self._unfinished.operation(vmid, "move disk", volumes=to_remove, log=log) as operation,
+                self._unfinished.operation(
+                    vmid, "move disk", volumes=to_remove, permit=permit, log=log
+                ) as operation,
             ):
                 new = await Allocation.of(target).allocate(
                     vmid, size, format, None, operation.record_volume, config.type.content

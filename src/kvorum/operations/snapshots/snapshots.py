@@ -391,10 +391,12 @@ class Snapshots:
             volumes = sorted({*own_volumes(config)} - {*own_volumes(after)}, key=str)
         deleted_at = {**self._deleted_at, (config.vmid, snapshot.name): snapshot.taken_at}
         self._deleted_at = {key: at for key, at in deleted_at.items() if at >= int(time.time())}
+        permit = rules.recorded(
+            [*snapshots_of(snapshot.disks, snapshot.name), *map(Thing.of_volume, volumes)]
+        )
         async with self._unfinished.operation(
-            config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
+            config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, permit=permit, log=log
         ):
-            permit = rules.recorded(snapshots_of(snapshot.disks, snapshot.name))
             await (await self._disks(config.vmid)).delete(
                 snapshot.disks, snapshot.name, permit, log, force=force
             )

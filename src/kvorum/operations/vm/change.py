@@ -39,6 +39,8 @@ from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.running import LogLine
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.boot import boot_order_for_new_disk
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import next_start
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.creation import VolumeCreator, with_storage_defaults
@@ -107,8 +109,10 @@ class Changes:
                 if _concerns_cloudinit(config, options):
                     base, found = await self._cloudinit.taken_over(config)
                     passwords = {**found, **passwords}
+            dropped = volumes_at(config, dropped_keys)
+            permit = rules.named(map(Thing.of_volume, dropped))
             async with self._unfinished.operation(
-                vmid, "change of the configuration", volumes=volumes_at(config, dropped_keys)
+                vmid, "change of the configuration", volumes=dropped, permit=permit
             ) as operation:
                 settings = await VolumeCreator(
                     self._storages, vmid, operation, log_line, options.rates_kib_s
@@ -302,7 +306,10 @@ class Changes:
         """
         if after is not config:
             old_volumes = volumes_at(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
-            async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=old_volumes):
+            permit = rules.recorded(map(Thing.of_volume, old_volumes))
+            async with self._unfinished.operation(
+                config.vmid, "removal of a drive", volumes=old_volumes, permit=permit
+            ):
                 await self._registry.replace(config, after, who=who)
                 guest.config = after  # the clean-up closes the volumes that are no longer drives
         guest.config = after

@@ -40,7 +40,7 @@ from kvorum.guests.claims import guests_naming
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.keep import rules
-from kvorum.keep.permit import Thing
+from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.volumes.origins import earlier_volumes
 from kvorum.storage import Storages, names
@@ -298,6 +298,7 @@ class Unfinished:
         purpose: str,
         *,
         volumes: Iterable[VolumeId] = (),
+        permit: Permit = NOTHING,
         reassigned: Iterable[tuple[VolumeId, VolumeId]] = (),
         creates_guest: bool = False,
         commit: str = "",
@@ -314,6 +315,9 @@ class Unfinished:
         guest's configuration on the target; see ``VolumeOperation.record_commit``. ``type`` is that of a
         guest that has no configuration yet.
 
+        ``permit`` must cover the ``volumes`` that the guest owns. After a crash, the record stands for it. A
+        migration needs none, because the clean-up has its target confirm the copies first.
+
         The caller must hold the guest's mutex (``GuestManager.exclusive``). The block must end with the
         write to the store that commits the operation.
 
@@ -323,6 +327,8 @@ class Unfinished:
         for volume in volumes:
             if is_own(vmid, volume):
                 self._storages.volumes.check_unfrozen(volume, "removed")
+                if not commit:
+                    permit.check(Thing.of_volume(volume))
         for old, _ in reassigned:
             self._storages.volumes.check_unfrozen(old, "renamed")
         note = Note(
@@ -440,6 +446,8 @@ class Unfinished:
         Returns a record of the remaining work, or ``None`` if all is done.
         """
         prefix = f"{note.label}: {note.purpose}"
+        things = [*map(Thing.of_volume, note.volumes)]
+        permit = rules.recorded(things)
         try:
             if not committed:
                 # The operation's final write may still be in flight. The store acknowledges this empty
@@ -449,8 +457,10 @@ class Unfinished:
                 if not await self._was_committed(note):
                     return None  # the guest has not left, so the volumes still belong to it
                 note = await self._keep_old_disks(note, task_log)
-                if not await self._may_remove_old_disks(note, task_log):
+                is_copied = await self._may_remove_old_disks(note, task_log)
+                if not is_copied:
                     return None
+                permit = rules.duplicate(things, is_elsewhere=is_copied)
             if not committed:
                 if note.creates_guest and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
@@ -474,7 +484,8 @@ class Unfinished:
             name
             for name in note.volumes
             if name not in kept
-            if is_own(note.vmid, VolumeId.parse(name)) and not await self._remove(note, name, task_log)
+            if is_own(note.vmid, VolumeId.parse(name))
+            and not await self._remove(note, name, permit, task_log)
         ]
         if not (unremoved or unrenamed):
             return None
@@ -555,10 +566,9 @@ class Unfinished:
         shared = {entry.id for entry in self._storages.config().entries if entry.shared}
         return [name for name in note.volumes if VolumeId.parse(name).storage not in shared]
 
-    async def _remove(self, note: Note, name: str, task_log: TaskLog) -> bool:
+    async def _remove(self, note: Note, name: str, permit: Permit, task_log: TaskLog) -> bool:
         """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""
         prefix = f"{note.label}: {note.purpose}"
-        permit = rules.recorded(map(Thing.of_volume, note.volumes))
         try:
             async with asyncio.timeout(FREE_DEADLINE_S):
                 if await self._storages.volumes.remove(

@@ -21,7 +21,7 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import KeptCopy, Survey
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.index import LastState
-from kvorum.replication.records.replica import ROLLBACK_LOCK, Replica
+from kvorum.replication.records.replica import PREFIX, ROLLBACK_LOCK, Replica, states
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -180,10 +180,12 @@ class Deletion:
         replica = await self._receiver.replicas.current(job)
         if id == job or replica is None or len(replica.points) == 1:
             async with primary.removing(self._store, vmid, job, home):
-                await self._receiver.discard(job)
+                await self._receiver.discard(job, rules.named(states(replica) if replica else ()))
         else:
             self._check_record(vmid, job, home)
-            await self._receiver.replicas.remove_point(replica, id)
+            await self._receiver.replicas.remove_point(
+                replica, id, rules.named([Thing.of_state(vmid, PREFIX + id)])
+            )
 
     def _check_record(self, vmid: int, name: str, home: str) -> None:
         """Raise ``Refused`` unless the record would doom a copy. For data without an entry of its own."""

@@ -28,7 +28,7 @@ from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import FILE, Job, jobs, jobs_of
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.record import Record, Refused
-from kvorum.replication.records.replica import Replica
+from kvorum.replication.records.replica import Replica, unfinished
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import identities
@@ -196,7 +196,9 @@ class CopyKeeper:
                 )
             if self._is_in_the_way(await self._replicas.current(replica.job)):
                 await self._replicas.set_aside(replica.job)
-                await self._receiver.discard(replica.job)  # what remains has no restore point
+                await self._receiver.discard(
+                    replica.job, unfinished(await self._replicas.current(replica.job))
+                )
                 self.finisher.needs_recovery.set()
 
     def _is_here(self, vmid: int) -> bool:

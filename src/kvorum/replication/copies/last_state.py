@@ -39,7 +39,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file
 from kvorum.interface import TaskLog
 from kvorum.keep import rules
-from kvorum.keep.permit import Permit, Thing
+from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
@@ -48,6 +48,7 @@ from kvorum.operations.volumes.copying import fill
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
 from kvorum.replication.records import carried, failover, primary
+from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.index import Index, LastState
@@ -231,7 +232,9 @@ class LastStates(Keeper):
             if {*left.values()} & {
                 *replica.all_volumes
             }:  # it was promoted, which the store has forgotten too
-                await replicas.remove(replica.job, keeping=names_in(tenure.config))
+                await replicas.remove(
+                    replica.job, rules.recorded(core.states(replica)), keeping=names_in(tenure.config)
+                )
         if left:
             state = LastState(
                 vmid=vmid, job=job, snapshot=await self._free_name(vmid, time.time()), unchanged_volumes=left,
@@ -301,7 +304,9 @@ class LastStates(Keeper):
                 await self._forget_old_disks(state, state.unchanged_volumes.keys() - unused.keys())
                 await self._write(rest)
             elif state.snapshot == snapshot:
-                await self._forget(state)
+                await self._forget(
+                    state, rules.duplicate([state.thing], is_elsewhere=True)
+                )  # in the VM's disks
 
     async def before_run(self, request: Request) -> None:
         """Secure what a run would overwrite. The caller holds the job's replica. Raises ``KvorumError``."""
@@ -326,7 +331,7 @@ class LastStates(Keeper):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
                     await self._remove(state, permit, DaemonLog())
-                    await self._forget(state)
+                    await self._forget(state, permit)
 
     async def keep(self, job: str) -> str:
         """Keep a replica's newest state, in which a verification has found a difference.
@@ -456,7 +461,7 @@ class LastStates(Keeper):
         )
         sizes, volumes = {disk.key: disk.size for disk in request.disks}, dict[str, str]()
         async with self._renaming[record.vmid]:
-            await replicas.remove(job)  # of an earlier attempt; this fails while a last state is being read
+            await replicas.remove_unfinished(job)  # this fails while a last state is being read
             await self._manager.starter.tracker.begin_anew(record.vmid)
             await self._receiver.renames.finish(record.vmid)
             aside = await self._moved_aside(record)
@@ -690,7 +695,7 @@ class LastStates(Keeper):
             state = next((each for each in await self.of(state.vmid) if each.id == state.id), state)
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
                 await self._remove(state, permit, log)
-                await self._forget(state)
+                await self._forget(state, permit)
 
     async def _forget_old_disks(self, state: LastState, keys: Collection[str]) -> None:
         """Keep a failover's entry from taking a later volume with an old disk's name for that disk."""
@@ -759,13 +764,14 @@ class LastStates(Keeper):
     async def _write(self, state: LastState) -> None:
         await self._edit(state.vmid, lambda index: index.with_last_state(state))
 
-    async def _forget(self, state: LastState) -> None:
+    async def _forget(self, state: LastState, permit: Permit) -> None:
+        permit = rules.parts_of(permit, state.thing, state.states)
         await self._forget_old_disks(state, {*state.volumes, *state.unchanged_volumes})
-        await self._edit(state.vmid, lambda index: index.without_last_state(state.id))
+        await self._edit(state.vmid, lambda index: index.without_last_state(state.id), permit)
 
-    async def _edit(self, vmid: int, change: Callable[[Index], Index]) -> None:
+    async def _edit(self, vmid: int, change: Callable[[Index], Index], permit: Permit = NOTHING) -> None:
         try:
-            await durable.in_thread(self._indexes.edit, vmid, change)
+            await durable.in_thread(self._indexes.edit, vmid, change, permit)
         finally:
             self.changed.notify()
 

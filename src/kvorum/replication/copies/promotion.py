@@ -33,6 +33,8 @@ from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk, Verdict, local_disks
 from kvorum.interface import TaskLog
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history
 from kvorum.operations.snapshots.disks import present_disks, unlisted
@@ -52,7 +54,7 @@ from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import read_mark
 from kvorum.replication.records.primary import Branch, Move
 from kvorum.replication.records.record import Failover, Promotion, Record
-from kvorum.replication.records.replica import Replica, with_labels
+from kvorum.replication.records.replica import Replica, states, with_labels
 from kvorum.replication.records.states import State
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
@@ -144,8 +146,9 @@ class Promoter:
                 f"the earlier replicas with the ids {lost} are lost, because a template has no snapshots"
             )
         record, saved_memory = _with_losses(record, before, after, shared)
+        permit = rules.vanished(map(Thing.of_volume, saved_memory), found=())  # its snapshots are lost
         async with self._unfinished.operation(
-            vmid, "start from replica", volumes=saved_memory, log=log
+            vmid, "start from replica", volumes=saved_memory, permit=permit, log=log
         ) as operation:
             if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
                 name = None
@@ -254,7 +257,7 @@ class Promoter:
         if replicas.is_held(job):
             return False
         await delete_point_snapshots(self._manager, self._storages, replica, log)
-        await replicas.remove(job)
+        await replicas.remove(job, rules.recorded(states(replica)))  # the promotion has decided
         return True
 
 

@@ -21,7 +21,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.keep.permit import Thing
 from kvorum.replication.records import primary
 from kvorum.replication.records.record import LAST_STATE_NAME
-from kvorum.replication.records.replica import Point, Replica, renamed
+from kvorum.replication.records.replica import Point, Replica, renamed, states, things
 from kvorum.replication.records.states import State
 from kvorum.storage import names
 
@@ -83,6 +83,11 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
         """The state, as a permit names it."""
         return Thing.of_state(self.vmid, self.snapshot)
 
+    @property
+    def states(self) -> set[Thing]:
+        """The state itself, and the restore points in its disks."""
+        return {self.thing, *things(self.vmid, self.points)}
+
     def renamed(self, name: Callable[[str], str]) -> LastState:
         """Returns the record in which ``name`` has replaced each volume."""
         return replace(
@@ -113,6 +118,10 @@ class Records(msgspec.Struct, frozen=True):
             tuple(renamed(each, name) for each in self.replicas),
             tuple(each.renamed(name) for each in self.last_states),
         )
+
+    def states(self) -> set[Thing]:
+        """Returns all states. One that passes from a record to another keeps its name."""
+        return set[Thing]().union(*map(states, self.replicas), *(each.states for each in self.last_states))
 
     def replica(self, job: str) -> Replica | None:
         """Returns the replica of a job."""

@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable
+from kvorum.keep.permit import NOTHING, Permit
 from kvorum.replication.records.index import Index, LastState, Records
 from kvorum.replication.records.replica import Replica
 from kvorum.storage.claims import Claim, Claimant, claims_of_damaged
@@ -83,13 +84,17 @@ class Indexes:
             raise Unreadable(stored.error)
         return stored.records.replica(job)
 
-    def edit(self, vmid: int, change: Callable[[Index], Index]) -> None:
-        """Change a guest's index durably. Raises ``KvorumError``."""
+    def edit(self, vmid: int, change: Callable[[Index], Index], permit: Permit = NOTHING) -> None:
+        """Change a guest's index durably. Raises ``KvorumError``.
+
+        ``permit`` must cover each state that the index loses, because clean-ups remove what it does not list.
+        """
         with self._locks[vmid]:
             stored = self.of(vmid)
             if stored.error:
                 raise Unreadable(stored.error)
             if (after := change(stored.index)) != stored.index:
+                permit.check(*(stored.index.records.states() - after.records.states()))
                 self._write(vmid, after)
 
     async def edit_all(self, change: Callable[[Index], Index]) -> None:

@@ -489,7 +489,7 @@ def unneeded(replica: Replica) -> list[str]:
     return [volume for volume in replica.all_volumes if volume not in used]
 
 
-def released(replica: Replica, things: Iterable[Thing]) -> Permit:
+def released(replica: Replica, parts: Iterable[Thing]) -> Permit:
     """Returns the permit for those of some volumes and snapshots that a replica's record does not need."""
     points = (*replica.inherited, *replica.points)
     snapshots = {(volume, point.snapshot) for point in points for volume in point.disks.values()}
@@ -497,4 +497,36 @@ def released(replica: Replica, things: Iterable[Thing]) -> Permit:
         snapshots |= {(volume, name) for name, label in labels.items() if label}
     needed = {*replica.all_volumes}.difference(unneeded(replica))
     listed = [Thing.of_snapshot(volume, name) for volume, name in snapshots if volume in needed]
-    return rules.released(things, listed=[*listed, *map(Thing.of_volume, needed)])
+    return rules.released(parts, listed=[*listed, *map(Thing.of_volume, needed)])
+
+
+def things(vmid: int, points: Iterable[Point]) -> set[Thing]:
+    """Returns some restore points, as a permit names them."""
+    return {Thing.of_state(vmid, each.snapshot) for each in points}
+
+
+def states(replica: Replica) -> set[Thing]:
+    """Returns all restore points that a record lists, also those that can't be used at present."""
+    return things(replica.vmid, (*replica.inherited, *replica.before_loss, *replica.points))
+
+
+def unfinished(replica: Replica | None) -> Permit:
+    """Returns the permit for what a first run has begun. It covers nothing once a run is complete."""
+    return rules.scratch(states(replica) if replica and not replica.points else ())
+
+
+def vanished(replica: Replica, after: Replica) -> Permit:
+    """Returns the permit for the restore points that the volumes lack. ``after`` has those that are left."""
+    return rules.vanished(states(replica), found=things(after.vmid, (*after.inherited, *after.points)))
+
+
+def expired(replica: Replica, after: Replica, held: Collection[str]) -> Permit:
+    """Returns the permit for what ``completed`` has dropped. A reader and an undo hold their points."""
+    kept = [each for each in replica.points if each.id in held or each.undoes_rollback(after.at)]
+    return rules.expired(states(replica) - states(after), kept=things(replica.vmid, kept))
+
+
+def giving_way(replica: Replica, after: Replica, held: Collection[str]) -> Permit:
+    """Returns the permit for what ``thinned`` has dropped. The newest point stays, and those being read."""
+    kept = [each for each in replica.points if each.id in held or each is replica.newest]
+    return rules.gives_way(states(replica) - states(after), kept=things(replica.vmid, kept))

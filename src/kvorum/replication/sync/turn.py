@@ -18,11 +18,13 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
+from kvorum.keep import rules
 from kvorum.operations.migration.copies import Copy, LeavesSync, Turn
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.qemu.sync_nodes import Endpoint
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import Job
+from kvorum.replication.records.replica import states
 from kvorum.replication.transfer.old_disks import NewReplica, has_snapshots
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -96,4 +98,7 @@ class SyncTurn(Turn):
     async def undo(self) -> None:
         if self._replica is not None:
             async with self._receiver.exclusive(self._job.id):
-                await self._receiver.replicas.remove(self._job.id)
+                made = await self._receiver.replicas.current(self._job.id)
+                await self._receiver.replicas.remove(
+                    self._job.id, rules.scratch(states(made) if made else ())
+                )

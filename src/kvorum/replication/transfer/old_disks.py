@@ -56,7 +56,7 @@ async def keep_as_replica(
             await replicas.set_aside(job)
             stored = None
         if stored is None or not stored.points:
-            await replicas.remove(job)  # what an interrupted call or a first run has begun
+            await replicas.remove_unfinished(job)  # what an interrupted call or a first run has begun
             await NewReplica(receiver, storages, store, job, config, target, left.identity).make(left, {})
         else:
             return False

@@ -23,7 +23,7 @@ from kvorum.core.intents import Unreadable
 from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.keep import rules
-from kvorum.keep.permit import Thing
+from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
@@ -338,7 +338,7 @@ class Replicas:
         replica = msgspec.structs.replace(replica, volumes=measured, before_loss=())
         replica = core.without_volumes(replica, gone) if gone else replica
         if replica != before:
-            await self._write(replica)
+            await self._write(replica, core.vanished(before, replica))
             self._tidied.discard(job)
         return replica
 
@@ -353,7 +353,7 @@ class Replicas:
                 f"are kept until you delete them, see '{stored.type.timeline(blank.vmid)}'"
             )
         else:
-            await self.remove(job)  # it has no restore point
+            await self.remove_unfinished(job)
         return None
 
     def take_warnings(self, job: str) -> tuple[str, ...]:
@@ -461,8 +461,11 @@ class Replicas:
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
         after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
+        permit = core.expired(replica, after, held)
         if is_short:
-            after = core.thinned(after, keep, held, point.at)
+            thinned = core.thinned(after, keep, held, point.at)
+            permit |= core.giving_way(after, thinned, held)
+            after = thinned
         needed = carried.pruned(after, self._wanted[job], self._receiving[job]).kept
         after = msgspec.structs.replace(after, kept=needed)
         assert after.newest is not None
@@ -471,13 +474,13 @@ class Replicas:
         opened = frozenset[str]() if open_volumes is None else open_volumes.keys & volumes.keys()
         self._tidied.discard(job)
         if defers:
-            await self._write(after := msgspec.structs.replace(after, deferred=point.id))
+            await self._write(after := msgspec.structs.replace(after, deferred=point.id), permit)
             self._receiving.pop(job, None)
             return after
         if open_volumes is not None and opened:
             await open_volumes.snapshot(opened, name)
         await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)
-        await self._write(after)
+        await self._write(after, permit)
         self._known.update(volumes.values())
         self._receiving.pop(job, None)
         before = (
@@ -492,7 +495,7 @@ class Replicas:
         held = [id for job, id in self._readers if job == replica.job]
         if (after := core.thinned(replica, keep, held, time.time())) != replica:
             self._tidied.discard(replica.job)
-            await self._write(after)
+            await self._write(after, core.giving_way(replica, after, held))
             await self._tidy(after)
         return len(replica.points) - len(after.points)
 
@@ -581,7 +584,7 @@ class Replicas:
         for key, volume in base.disks.items():
             if key in STATE_DISKS:  # only runs write to it, and the last one may have been interrupted
                 await self._roll_back(replica, volume, base)
-        await self._write(core.sealed(replica, at))
+        await self._write(core.sealed(replica, at), core.vanished(replica, replica))
 
     async def take_owed(self, job: str) -> None:
         """Take the snapshots of ``Replica.owed``. No process writes to them. Raises ``KvorumError``."""
@@ -601,14 +604,14 @@ class Replicas:
         if (replica := await self.current(job)) is not None:
             await self._tidy(replica)
 
-    def register(self, replica: Replica) -> None:
+    def register(self, replica: Replica, permit: Permit = NOTHING) -> None:
         """Write the record of a new replica whose volumes the caller provides.
 
         This call blocks. Raises ``KvorumError``.
         """
         self._receiving.pop(replica.job, None)  # a run that has begun knows other volumes
         self._tidied.discard(replica.job)
-        self._write_blocking(replica)
+        self._write_blocking(replica, permit)
 
     async def set_lent(self, job: str, lent: bool) -> None:
         """Record whether a replica's volumes may have the names of the guest's disks."""
@@ -674,14 +677,18 @@ class Replicas:
         self.changed.notify()
         return id
 
-    async def remove_point(self, replica: Replica, id: str) -> None:
+    async def remove_point(self, replica: Replica, id: str, permit: Permit) -> None:
         """Remove one of a replica's several restore points. Raises ``KvorumError``."""
         self._receiving.pop(replica.job, None)  # a run in progress must begin again
         self._tidied.discard(replica.job)
-        await self._write(after := core.without_point(replica, id))
+        await self._write(after := core.without_point(replica, id), permit)
         await self._tidy(after)
 
-    async def remove(self, job: str, *, keeping: Collection[str] = ()) -> None:
+    async def remove_unfinished(self, job: str) -> None:
+        """Like ``remove``, for what a first run has begun. Refuses a replica with a restore point."""
+        await self.remove(job, core.unfinished(await self.current(job)))
+
+    async def remove(self, job: str, permit: Permit, *, keeping: Collection[str] = ()) -> None:
         """Remove a job's record, and its volumes. Those in ``keeping`` lose only the restore points.
 
         Raises ``KvorumError``. A failed call can be repeated.
@@ -690,6 +697,7 @@ class Replicas:
             raise ReplicationError(f"replication job {job}: a replica is being read; try again later")
         replica = await self.current(job)
         if replica is not None:
+            permit.check(*core.states(replica))  # some snapshots go before the record changes
             empty = msgspec.structs.replace(
                 replica, points=(), before_loss=(), volumes={}, snapshots={}, kept=(), inherited=()
             )
@@ -698,7 +706,7 @@ class Replicas:
                     if volume in keeping and name in await self._volumes.snapshots(volume):
                         await self._delete_snapshot(empty, volume, name)
             # Empty the record first, so that no run can build on a half-removed replica.
-            await self._write(empty)
+            await self._write(empty, permit)
             for volume in replica.all_volumes:
                 if volume not in keeping:
                     await self._free(empty, volume)
@@ -748,12 +756,12 @@ class Replicas:
         """Give up what runs have written since a snapshot. The states of a replica are in its snapshots."""
         await self._volumes.roll_back(volume, snapshot, rules.scratch([Thing.of_content(volume)]))
 
-    async def _write(self, replica: Replica) -> None:
-        await durable.in_thread(self._write_blocking, replica)
+    async def _write(self, replica: Replica, permit: Permit = NOTHING) -> None:
+        await durable.in_thread(self._write_blocking, replica, permit)
         self.changed.notify()
 
-    def _write_blocking(self, replica: Replica) -> None:
-        self.indexes.edit(replica.vmid, lambda index: index.with_replica(replica))
+    def _write_blocking(self, replica: Replica, permit: Permit = NOTHING) -> None:
+        self.indexes.edit(replica.vmid, lambda index: index.with_replica(replica), permit)
 
 
 def _check_sealed(replica: Replica) -> Replica:

@@ -25,11 +25,14 @@ from kvorum.core.reconciler import until
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry, config_file
+from kvorum.keep import rules
+from kvorum.keep.permit import Permit
 from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
 from kvorum.replication.records import failover, primary
+from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.records.record import Record, Role
@@ -336,7 +339,7 @@ class Receiver:
         entry, replica = record.find(store.node, job), await self.replicas.current(job)
         if replica is not None and (entry.role is Role.DOOMED or primary.is_promoted(store, replica)):
             await self.stop_serving(job)
-            await self.discard(job)
+            await self.discard(job, rules.recorded(core.states(replica)))
         elif replica is not None and self.is_earlier(replica):
             await self.stop_serving(job)
             await self.replicas.set_aside(job)
@@ -632,9 +635,9 @@ class Receiver:
             replica = await self.replicas.current(job)
             if replica is not None and (replica.abandoned or self.is_earlier(replica)):
                 await self.replicas.set_aside(job)
-            await self.discard(job)
+            await self.discard(job, rules.named(core.states(replica) if replica else ()))
 
-    async def discard(self, job: str) -> None:
+    async def discard(self, job: str, permit: Permit) -> None:
         """Remove a replica, except for the volumes that have become its guest's disks.
 
         The caller has exclusive access, and has doomed the replica unless it was promoted. Raises
@@ -644,8 +647,10 @@ class Receiver:
             return
         if disks := primary.taken_from(self._store, replica):
             points = tuple(point for point in replica.points if not self._is_guests(replica.vmid, point))
-            await durable.in_thread(self.replicas.register, msgspec.structs.replace(replica, points=points))
-        await self.replicas.remove(job, keeping=disks)
+            await durable.in_thread(
+                self.replicas.register, msgspec.structs.replace(replica, points=points), permit
+            )
+        await self.replicas.remove(job, permit, keeping=disks)
         await self.sessions.stop(job)  # removes the overlays that could not be merged
 
     def _is_guests(self, vmid: int, point: Point) -> bool:
@@ -672,8 +677,8 @@ class Receiver:
         for replica in await asyncio.to_thread(self.replicas.of, vmid):
             if is_left(replica):
                 async with self.exclusive(replica.job):
-                    if is_left(await self.replicas.current(replica.job)):
-                        await self.discard(replica.job)
+                    if (left := await self.replicas.current(replica.job)) and is_left(left):
+                        await self.discard(replica.job, rules.recorded(core.states(left)))
 
     async def close(self) -> None:
         """Stop serving all volumes, except in sessions. A running operation first gets ``CLOSE_S``."""

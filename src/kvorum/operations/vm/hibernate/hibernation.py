@@ -24,6 +24,8 @@ from kvorum.guests.running import LogLine
 from kvorum.guests.snapshot_tree import awake
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog, Work
+from kvorum.keep import rules
+from kvorum.keep.permit import Thing
 from kvorum.lifecycle import hooks
 from kvorum.lifecycle.hooks import Phase
 from kvorum.lifecycle.manager import GuestManager
@@ -167,8 +169,9 @@ class Hibernator:
             )
         log_line(f"VM {vmid} resumes from '{volume}'")
         await hooks.run(self._storages, config, Phase.PRE_START, log_line)
+        permit = rules.scratch([Thing.of_volume(volume)])
         async with (
-            self._unfinished.operation(vmid, "resume from disk", volumes=[volume]),
+            self._unfinished.operation(vmid, "resume from disk", volumes=[volume], permit=permit),
             for_loading(self._manager.starter, vmid, volume) as saved,
         ):
             guest = await start_incoming_qemu(
@@ -203,7 +206,8 @@ class Hibernator:
         config = self._registry.vm_config(vmid)
         volume = state.memory(config)
         volumes = [] if volume is None else [volume]
-        async with self._unfinished.operation(vmid, "unlock", volumes=volumes):
+        permit = rules.named(map(Thing.of_volume, volumes))
+        async with self._unfinished.operation(vmid, "unlock", volumes=volumes, permit=permit):
             await self._registry.replace(config, awake(config), who=who)
 
     # Clean-up
