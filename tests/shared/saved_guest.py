@@ -31,7 +31,9 @@ class News:
         self.failed: list[int] = []
         self.jobs: list[tuple[list[Result], str]] = []
 
-    async def record_success(self, vmid: int, began: float, options: object, disks: object) -> None:
+    async def record_success(
+        self, vmid: int, began: float, options: object, disks: object, order: int
+    ) -> None:
         self.good.append(vmid)
 
     async def record_failure(self, vmids: list[int], job: str = "") -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from kvorum.backup import snapshot_jobs
-from kvorum.backup.jobs import JOB_TYPE, checks, overdue
+from kvorum.backup.jobs import JOB_TYPE, checks, overdue, owners
 from kvorum.backup.jobs.coverage import selections
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.core import plain_text
@@ -75,4 +75,5 @@ FILES = (
     ClusterFile(checks.CRON_FILE, check=checks.cron_problems),
     ClusterFile(scheduler.SHARED_FILE),
     ClusterFile(overdue.FILE, remove_guest=_remove_state),
+    ClusterFile(owners.FILE),
 )

@@ -88,7 +88,9 @@ def owner_of(token: str | None) -> int:
 def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
     """Returns an entry for each guest that has backups among ``volumes``. A renamed backup has no guest."""
     found: dict[tuple[int, int], Entry] = {}
-    for volume in sorted(volumes, key=lambda each: -each.ctime):
+    for volume in sorted(volumes, key=lambda each: -each.order):
+        if volume.unreadable == "place" and not volume.size:  # a file that can't be read protects nobody
+            continue
         if volume.vmid is None or not (0 < volume.vmid < 1 << 32 and 0 < volume.ctime < _LAST_TIME):
             continue
         key, test = (volume.vmid, owner_of(volume.identity)), volume.verification

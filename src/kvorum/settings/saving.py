@@ -29,7 +29,7 @@ from kvorum.settings.keys import Key
 from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
-from kvorum.store import Edit, File, Store, edit_files, restore_marker
+from kvorum.store import Edit, File, Store, edit_files, rescue_marker, restore_marker
 
 NODE_BYTES = 8 << 20
 """The limit for one node's own files."""
@@ -133,10 +133,11 @@ class Saver(ClusterSettings):
             log.line(f"the cluster's settings are backed up on '{storage}'")
             # Only the archive of an unfinished restore can bring back the guests that still wait.
             needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
-            if old := [each for each in shelves.expired(name, earlier, rules) if str(each) != needed]:
-                permit = keep_rules.expired(
-                    map(Thing.of_volume, old), kept=map(Thing.of_volume, (name, needed))
-                )
+            rescue = rescue_marker.pending(self._store)
+            permit = shelves.expired(name, earlier, rules, rescue.time if rescue else 0)
+            if old := [
+                each for each in earlier if permit.covers(Thing.of_volume(each)) and str(each) != needed
+            ]:
                 try:
                     await shelf.remove(old, permit)
                 except KvorumError as error:

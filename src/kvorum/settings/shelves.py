@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import calendar
 import contextlib
-import datetime
 import re
 import time
 from abc import ABC, abstractmethod
@@ -21,11 +20,9 @@ import msgspec
 
 from kvorum.backup.pbs import formats
 from kvorum.backup.pbs.session import Session
-from kvorum.backup.places import retention
-from kvorum.backup.places.model import Backup, Copy, Place
-from kvorum.backup.places.retention import Side
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
+from kvorum.keep import backups
 from kvorum.keep import rules as keep_rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.storage import StorageError, StorageKind
@@ -72,14 +69,10 @@ def names_in(texts: Iterable[str]) -> list[Name]:
     return sorted(names, reverse=True)
 
 
-def expired(new: Name, others: Iterable[Name], rules: Mapping[str, int]) -> list[Name]:
-    """Returns the older archives of a new one's series that the rules don't keep."""
-    names = {str(name): name for name in (new, *others) if name.series == new.series and name <= new}
-    copies = [
-        Copy(Backup(name.series, datetime.datetime.fromtimestamp(name.time)), Place("", name.node), text)
-        for text, name in names.items()
-    ]
-    return [names[each.name] for each in retention.expired([Side(copies, rules)])]
+def expired(new: Name, others: Iterable[Name], rules: Mapping[str, int], rescue: int) -> Permit:
+    """Permits the older archives of a new one's series that neither the rules nor a rescue keep."""
+    times = {str(name): name.time for name in (new, *others) if name.series == new.series and name <= new}
+    return backups.of_settings(times, rules, time.time(), rescue)
 
 
 class Shelf(ABC):

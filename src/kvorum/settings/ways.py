@@ -87,7 +87,7 @@ def choose(
     if until is not None and not in_time:
         reason = f"all good backups are newer than {shown_time(until.time)} (restore one by hand)"
         return Way(None, reason, spare)
-    newest = max(in_time, key=lambda each: (each.ctime, each.volid))
+    newest = max(in_time, key=lambda each: (each.order, each.volid))
     return Way(newest, spare=spare, has_later_backups=len(in_time) < len(backups))
 
 

@@ -140,6 +140,24 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """Set if the backup's data has proved damaged: the piece that can't be read, or else ""."""
 
 
+class Made(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The record of who has made a backup, and when. It is stored with each copy, so only add fields."""
+
+    order: int
+    """A guest's newer backup has a higher one, whatever the clocks say. It is at least ``time``."""
+    time: int
+    """The start of the backup, in Unix seconds."""
+    owner: str = ""
+    """Identifies the job whose retention applies. Empty for a backup that was made by hand."""
+    rescue: int = 0
+    """The time of the rescue whose absent nodes the cluster was waiting for."""
+    job: str = ""
+    """The job's id. A backup server's list lacks this field and the following."""
+    user: str = ""
+    disks: dict[str, str] = {}
+    """The id of each disk that has one, by its key."""
+
+
 class Volume(msgspec.Struct, frozen=True, kw_only=True):
     """One volume of a storage.
 
@@ -167,6 +185,15 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     """The fingerprint of an encrypted backup's key, or ``1`` if that is unknown."""
     state: str | None = None
     """Whether a VM on an ESXi host is ``off``, ``running`` or ``suspended``."""
+    made: Made | None = None
+    """Missing if another program or an earlier release has made the backup."""
+    unreadable: Literal["record", "place"] | None = None
+    """Set if a backup's record can't be read, or if its place can't be listed in full. It is not pruned."""
+
+    @property
+    def order(self) -> int:
+        """A value that is higher for a guest's newer backup."""
+        return self.made.order if self.made else self.ctime
 
     @property
     def has_failed(self) -> bool:

@@ -1,30 +1,17 @@
-"""Decides which backups to keep, by rules such as ``keep-last=3,keep-daily=7``. Does no I/O.
+"""Parses rules such as ``keep-last=3,keep-daily=7``, and the names of backups. Does no I/O.
 
-``keep-last=3`` keeps the three newest backups of each guest. ``keep-daily=7`` keeps the newest backup of each
-day, for the last seven days that have a backup. The rules for hours, weeks, months and years work the same
-way.
-
-The rules apply in the order of ``RULES``, and each rule skips the periods that earlier rules have covered.
-For example, if ``keep-last`` has kept a backup from today, ``keep-daily=7`` keeps backups from seven earlier
-days.
+``keep.periods`` applies the rules.
 """
 
 from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Mapping, Sequence
 
 from kvorum.core import property_string
+from kvorum.keep.periods import PERIODS
 
-_PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
-    "keep-hourly": lambda at: (at.year, at.month, at.day, at.hour),
-    "keep-daily": lambda at: (at.year, at.month, at.day),
-    "keep-weekly": lambda at: tuple(at.isocalendar()[:2]),
-    "keep-monthly": lambda at: (at.year, at.month),
-    "keep-yearly": lambda at: (at.year,),
-}
-RULES = ("keep-all", "keep-last", *_PERIODS)
+RULES = ("keep-all", "keep-last", *PERIODS)
 FORM = rf"keep-all=[01]|(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}}(?:,(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}})*"
 """A regular expression that matches a valid ``prune-backups`` setting."""
 _NAME = re.compile(
@@ -67,25 +54,6 @@ def parse_limited(text: str, most: int, plural: str) -> dict[str, int]:
             f"'{text[:80]}' must keep 1 to {most} {plural}; write rules such as keep-last=3,keep-hourly=24"
         )
     return rules
-
-
-def indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int]) -> set[int]:
-    """Returns the indexes of the backups to keep. ``times`` has the backups' times, newest first."""
-    counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
-    if not counts:
-        return set(range(len(times)))
-    keep_indexes = set(range(min(counts.get("keep-last", 0), len(times))))
-    for name, period in _PERIODS.items():
-        covered = {period(times[index]) for index in keep_indexes}
-        remaining = counts.get(name, 0)
-        for index, backup_time in enumerate(times):
-            if remaining == 0:
-                break
-            if index not in keep_indexes and period(backup_time) not in covered:
-                covered.add(period(backup_time))
-                keep_indexes.add(index)
-                remaining -= 1
-    return keep_indexes
 
 
 def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:

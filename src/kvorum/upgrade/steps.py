@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.store import Edit, Store
-from kvorum.upgrade import api_quirks, failovers, intent_logs, state_files
+from kvorum.upgrade import api_quirks, backup_heirs, failovers, intent_logs, state_files
 
 NodeStep = Callable[[Store, Path], None]
 """Migrates files in this node's state folder. It blocks, and raises ``KvorumError`` or ``OSError``.
@@ -32,5 +32,6 @@ NODE_STEPS: tuple[NodeStep, ...] = (state_files.migrate, intent_logs.forget_base
 STORE_STEPS = (
     StoreStep(failovers.changes, returns_in=(failovers.JOURNALS,)),
     StoreStep(intent_logs.changes),  # after the failovers, because it changes the records that they store
+    StoreStep(backup_heirs.changes),
     StoreStep(api_quirks.changes, returns_in=(api_quirks.FILE,), after_last_node=True),
 )

@@ -140,7 +140,6 @@ def test_each_job_shows_its_own_result_and_a_rival_is_warned_of(root: Page, clus
     dialog.locator("#retention").select_option(label="by number")
     dialog.locator("#keep-daily").fill("1")
     submit(root, "Save")
-    expect(root.locator(".kv-warnings")).to_contain_text("will remove backups that job 'nightly' keeps")
     go_to(root, "#/guest/100")
     expect(root.get_by_role("main")).to_contain_text("on usb (job weekly)", timeout=LONG_MS)
     expect(root.get_by_role("main")).to_contain_text("Job weekly has failed to back up", timeout=LONG_MS)

@@ -42,8 +42,9 @@ from kvorum.guests.gate import Operation
 from kvorum.interface import Authority, Services, Work
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.kinds.directory.attributes import record_path, record_text
 from kvorum.storage.kinds.network import directory
-from kvorum.storage.model import StorageStatus
+from kvorum.storage.model import Made, StorageStatus
 from kvorum.storage.mounts import Mounts
 from kvorum.tasks import TaskRunner
 
@@ -317,9 +318,10 @@ async def test_older_backups_are_pruned_once_the_new_one_is_complete(
 ) -> None:
     saved.dump.mkdir(parents=True)
     old = [saved.dump / f"vzdump-qemu-100-2026_03_{day}-21_00_04.vma" for day in (11, 12, 13)]
-    for path in old:
+    for order, path in enumerate(old):
         path.write_text("old")
         path.with_suffix(".log").write_text("old")
+        record_path(path).write_text(record_text(Made(order=order, time=order)))
     (saved.dump / f"{old[0].name}.protected").touch()
     rules = {
         "prune-backups": "keep-last=1",
@@ -335,7 +337,7 @@ async def test_older_backups_are_pruned_once_the_new_one_is_complete(
     new = [path for path in saved.backups if path.suffix == ".zst"]
     assert len(new) == 1 and Path(f"{new[0]}.notes").read_text() == "web01 (100)\non n1"
     assert old[0].exists() and not old[1].exists() and not old[2].exists()
-    assert not old[2].with_suffix(".log").exists()
+    assert not list(saved.dump.glob(f"{old[2].stem}*"))
     pruned = "INFO: pruned 1 backup(s) not covered by keep-retention policy"
     assert saved.log.lines.count(pruned) == 2, "after a failure, the retention also applies beforehand"
 

@@ -35,6 +35,7 @@ def test_a_job_runs_now_on_each_node_that_is_online(page: Page, server: Any) -> 
     expect(task_log(page)).to_contain_text("Backup job finished successfully")
     started = [(path, form) for method, path, form in server.world.requests if path.endswith("/vzdump")]
     options = {"all": "1", "storage": "nas", "mode": "snapshot", "restore-test": "1"}
+    options["job-id"] = "nightly"
     assert sorted(started) == [("/nodes/pve/vzdump", options), ("/nodes/pve2/vzdump", options)]
 
 

@@ -14,6 +14,7 @@ from three_nodes import TaskFailed, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.keep import periods
 from kvorum.replication.copies import clone
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.keeper import CopyKeeper
@@ -119,7 +120,7 @@ async def test_thirty_days_leave_the_points_of_the_rules_across_migrations_and_f
         clock.time = day.timestamp
         await cluster.run_replication(100)
         newest_first, found = days[number::-1], await points(cluster)
-        kept = prune.indexes_to_keep(newest_first, prune.parse(rules))
+        kept = periods.indexes_to_keep(newest_first, prune.parse(rules))
         assert found.keys() == {newest_first[index].timestamp() for index in kept}, number
         assert all(ids.setdefault(at, id) == id for at, id in found.items())
         if number in (9, 23):

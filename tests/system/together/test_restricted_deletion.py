@@ -94,9 +94,10 @@ async def test_a_users_late_copy_prunes_nothing_but_a_job_does(nodes: ThreeNodes
     job = {"id": "nightly", "schedule": "2099-1-1", "vmid": "100", "storage": "local", "second-node": "n2"}
     await nodes.call("POST", "/cluster/backup", job)
     store = nodes["n1"].store
-    await start_job(nodes["n1"].daemon.services, store, backup_jobs(store)["nightly"])
-    await nodes.tasks("n1", "vzdump")
-    assert len(files(nodes, "n1")) == len(files(nodes, "n2")) == 1
+    for _ in range(2):
+        await start_job(nodes["n1"].daemon.services, store, backup_jobs(store)["nightly"])
+        await nodes.tasks("n1", "vzdump")
+    assert len(files(nodes, "n1")) == len(files(nodes, "n2")) == 3, "the user's two, and the job's newest"
 
 
 async def test_a_users_run_prunes_only_its_unrestricted_place(nodes: ThreeNodes) -> None:

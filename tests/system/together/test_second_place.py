@@ -101,7 +101,7 @@ async def test_a_full_second_place_gets_one_sentence_and_loses_nothing(three_nod
     nodes, job = three_nodes, {"id": "night", "vmid": 100, "schedule": "2099-01-01", "second-node": "n2"}
     await create(nodes)
     await nodes.call("POST", "/cluster/backup", job)
-    await back_up(nodes)
+    await back_up(nodes, **{"job-id": "night"})
     before = files(nodes, "n2", "*")
 
     async def full(storage: str) -> StorageStatus:
@@ -113,7 +113,8 @@ async def test_a_full_second_place_gets_one_sentence_and_loses_nothing(three_nod
     assert files(nodes, "n2", "*") == before
     assert [each.code for each in await nodes["n1"].service(Twins).problems()] == ["backup-copy-failed"]
     await nodes.call("PUT", "/cluster/backup/night", {"second-node": "n3"})
-    await until(lambda: not owed(nodes) and not files(nodes, "n2"))
+    await until(lambda: not owed(nodes))
+    assert files(nodes, "n2", "*") == before, "each place keeps its own newest"
     assert files(nodes, "n3") == files(nodes, "n1") and not await nodes["n1"].service(Twins).problems()
 
 

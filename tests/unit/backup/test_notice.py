@@ -142,8 +142,8 @@ def test_a_long_log_is_shortened() -> None:
 async def test_a_good_backup_is_recorded_for_the_whole_cluster(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     reporter, _ = make_reporter(tmp_path, store)
-    await reporter.record_success(104, 100.0, Mock(job_id="", storage="nas"), ())
-    await reporter.record_success(105, 200.0, Mock(job_id="", storage="nas"), ())
+    await reporter.record_success(104, 100.0, Mock(job_id="", storage="nas"), (), 1)
+    await reporter.record_success(105, 200.0, Mock(job_id="", storage="nas"), (), 1)
     file = store.read(overdue.FILE)
     assert file is not None
     assert {vmid: record.last_success for vmid, record in overdue.decode(file.data).items()} == {
@@ -160,9 +160,9 @@ async def test_only_its_own_run_or_one_by_hand_to_its_storage_ends_a_jobs_failur
     )
     await reporter.record_failure([104], "b")
     for job, storage in (("a", "nas"), ("c", "usb"), ("", "nas")):
-        await reporter.record_success(104, 100.0, Mock(job_id=job, storage=storage), ())
+        await reporter.record_success(104, 100.0, Mock(job_id=job, storage=storage), (), 1)
         assert reporter.has_failed(104, "b") and not reporter.has_failed(104, "a")
-    await reporter.record_success(104, 100.0, Mock(job_id="", storage="usb"), ())
+    await reporter.record_success(104, 100.0, Mock(job_id="", storage="usb"), (), 1)
     assert not reporter.has_failed(104, "b")
 
 

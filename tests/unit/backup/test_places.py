@@ -1,19 +1,16 @@
-"""Tests the retention of a backup in all its places, and the warning about jobs that prune each other."""
+"""Tests the retention of a backup in all its places."""
 
 from __future__ import annotations
 
 import datetime
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.backup.jobs import rivals
-from kvorum.backup.places.model import Backup, Copy, Place
-from kvorum.backup.places.retention import Side, expired
-from kvorum.core.sections import Section
-from kvorum.storage import StorageConfig
+from kvorum.keep.backups import BY_HAND, Backup, Copy, Place, Run, Side, of_command, of_run, of_settings
 
 START, ONE = datetime.datetime(2026, 1, 1, 12), {"keep-last": 1}
 RULES = st.dictionaries(
@@ -21,9 +18,13 @@ RULES = st.dictionaries(
 )
 
 
-def held(node: str, *days: int, test: str = "", is_pinned: bool = False) -> list[Copy]:
+def held(node: str, *days: int, owner: str | None = "job", **fields: Any) -> list[Copy]:
     backups = {day: Backup(100, START + datetime.timedelta(day)) for day in days}
-    return [Copy(backups[day], Place("local", node), f"{node}:{day}", is_pinned, test) for day in days]
+    return [Copy(backups[day], Place("local", node), f"{node}:{day}", day, owner, **fields) for day in days]
+
+
+def expired(sides: list[Side], owner: str = "job", rescue: int = 0, **run: Any) -> list[Copy]:
+    return list(of_run(sides, Run(owner, **run), rescue))
 
 
 def names(copies: Iterable[Copy]) -> str:
@@ -36,12 +37,12 @@ def names(copies: Iterable[Copy]) -> str:
         (held("n1", 1, 2), held("n2", 1, 2), "n1:1 n2:1"),
         (held("n1", 1, 2), held("n2", 1), "n1:1"),
         (held("n1", 1), held("n2", 1, 2), "n2:1"),
-        (held("n3", 2), held("n1", 1, 2) + held("n2", 1), "n1:1 n2:1"),
+        (held("n3", 2), held("n1", 1, 2) + held("n2", 0, 1), "n1:1 n2:0"),
         (held("n1", 1, 2), held("n2", 1, is_pinned=True) + held("n2", 2), ""),
         (held("n1", 1) + held("n1", 2, test="failed"), held("n2", 1, 2), ""),
         (held("n1", 1) + held("n1", 2, test="failed"), held("n2", 1) + held("n2", 2, test="ok"), "n2:1"),
         (held("n1", 1) + held("n1", 2, 3, test="failed"), [], "n1:2"),
-        (held("n1", 1) + held("n1", 2, test="failed"), held("n2", 1, test="failed"), "n1:1"),
+        (held("n1", 1) + held("n1", 2, test="failed"), held("n2", 1, test="failed"), ""),
     ],
     ids=["both", "not copied", "deleted", "moved", "pinned", "damaged", "passed", "all bad", "doubted"],
 )  # fmt: skip
@@ -96,31 +97,96 @@ def test_pruning_beforehand_removes_nothing_that_the_rules_keep_with_or_without_
     assert held("n1", max(days))[0] not in gone
 
 
-def job(id: str, rules: str, vmids=(100,), **options: str) -> rivals.Keeper:
-    options = {key.replace("_", "-"): value for key, value in options.items()}
-    storages = StorageConfig.parse(
-        "restic: s3\n\trepository s3:host/a\n\tprune-backups keep-last=9\n\n"
-        "restic: vault\n\trepository rest:https://host/b\n\tappend-only 1\n"
+def test_a_run_prunes_only_its_owners_backups_and_a_command_anybodys() -> None:
+    copies = (
+        held("n1", 1, 2, owner=None) + held("n1", 3, 4, owner=BY_HAND) + held("n1", 5, 6, owner="monthly")
     )
-    section = Section("vzdump", id, {"storage": "nas", "prune-backups": rules, **options})
-    return rivals.keeper(section, vmids, storages.entries, {})
+    copies += held("n1", 7, 8)
+    assert names(expired([Side(copies, ONE)])) == "n1:7"
+    assert names(expired([Side(copies, ONE)], BY_HAND)) == "n1:3"
+    assert len(of_command(copies, ONE)) == 7
 
 
+def test_a_backup_without_a_record_goes_only_if_none_of_its_heirs_would_keep_it() -> None:
+    copies = held("n1", 0, 29, 30, 58, 59, owner=None) + held("n1", 60)
+    monthly = {"keep-monthly": 12}
+    assert names(expired([Side(copies, ONE, {"job": ONE})])) == "n1:0 n1:29 n1:30 n1:58 n1:59"
+    assert names(expired([Side(copies, ONE, {"job": ONE, "monthly": monthly})])) == "n1:0 n1:29"
+    assert names(expired([Side(copies, ONE, {"job": ONE, "archive": {}})])) == ""
+    assert names(expired([Side(copies, ONE, {"monthly": monthly})])) == ""
+
+
+def test_a_copy_that_an_older_node_has_written_belongs_to_its_originals_owner() -> None:
+    first = held("n1", 1, owner=BY_HAND) + held("n1", 2, 3)
+    assert names(expired([Side(first, ONE), Side(held("n2", 1, 2, 3, owner=None), ONE, {"job": ONE})])) == (
+        "n1:2 n2:2"
+    )
+
+
+def test_the_backup_that_was_just_made_stays_even_if_others_claim_to_be_newer() -> None:
+    new, *others = held("n1", 1, 2, 3)
+    assert names(expired([Side([new, *others], ONE)], made=new.backup)) == "n1:2"
+
+
+def test_each_place_keeps_its_own_newest_and_its_newest_sound_backup() -> None:
+    left_behind = held("n1", 1, 2) + held("n1", 3, test="failed")
+    assert names(expired([Side(left_behind + held("n2", 4, 5), ONE)])) == "n1:1 n2:4"
+
+
+def test_an_unreadable_record_keeps_its_backup_and_an_incomplete_listing_its_whole_place() -> None:
+    copies = held("n1", 1, unreadable="record") + held("n1", 2, 3) + held("n1", 4, unreadable="record")
+    assert names(expired([Side(copies, ONE)])) == names(of_command(copies, ONE)) == "n1:2"
+    copies += held("n1", 5, unreadable="place")
+    assert names(expired([Side(copies, ONE), Side(held("n2", 2, 3), ONE)])) == "n2:2"
+    assert not of_command(copies, ONE)
+
+
+def test_only_backups_from_after_a_pending_rescue_expire() -> None:
+    copies = held("n1", 1) + held("n1", 2, rescue=5) + held("n1", 3, 4, rescue=7)
+    assert names(expired([Side(copies, ONE)], rescue=7)) == names(of_command(copies, ONE, 7)) == "n1:3"
+    assert names(expired([Side(copies, ONE)])) == "n1:1 n1:2 n1:3"
+
+
+def nights(rules: dict[str, int], error_days: Callable[[int], int]) -> Iterator[set[int]]:
+    """Yields the nights whose backups are kept after each of 300 runs with a clock that is wrong."""
+    kept: list[Copy] = []
+    for night in range(300):
+        kept.append(held("n1", night + error_days(night))[0]._replace(order=night, name=str(night)))
+        gone = expired([Side(kept, rules)])
+        kept = [each for each in kept if each not in gone]
+        yield {int(each.order) for each in kept}
+
+
+@pytest.mark.parametrize("error", [365, 60, -3, -365])
 @pytest.mark.parametrize(
-    ("saved", "other", "pruning"),
-    [
-        (job("a", "keep-last=2"), job("b", "keep-monthly=12"), "ab"),
-        (job("a", "keep-last=2"), job("b", "keep-last=3"), "a"),
-        (job("a", "keep-all=1"), job("b", "keep-last=3"), "b"),
-        (job("a", "keep-last=2", remove="0"), job("b", "keep-last=3"), "b"),
-        (job("a", "keep-last=2"), job("b", "keep-last=2"), ""),
-        (job("a", "keep-last=2"), job("b", "keep-last=3", [101]), ""),
-        (job("a", "keep-last=2"), job("b", "keep-last=3", storage="usb"), ""),
-        (job("a", "keep-last=2"), job("b", "keep-last=3", storage="usb", second_storage="nas"), "a"),
-        (job("a", "keep-last=5"), job("b", "keep-last=3", storage="usb", second_storage="nas"), ""),
-        (job("a", "keep-last=2", storage="s3"), job("b", "keep-last=1", offsite_storage="s3"), "a"),
-        (job("a", "keep-last=2", storage="vault"), job("b", "keep-last=3", storage="vault"), ""),
-    ],
+    "rules", [{"keep-last": 2}, {"keep-daily": 7}, {"keep-monthly": 3}, {"keep-daily": 7, "keep-weekly": 4}]
 )
-def test_a_job_that_would_prune_anothers_backups_is_named(saved, other, pruning) -> None:
-    assert "".join(text[5] for text in rivals.warnings(saved, [other])) == pruning
+def test_a_clock_that_is_wrong_for_a_week_expires_nothing_early_and_keeps_nothing_for_ever(
+    rules, error
+) -> None:
+    week = range(120, 127)
+    runs = zip(nights(rules, lambda _: 0), nights(rules, lambda night: error * (night in week)), strict=True)
+    for night, (right, wrong) in enumerate(runs):
+        assert night in wrong and len(right) <= len(wrong) <= len(right) + 4, night
+        # The wrong week has other weekdays, so another of its nights stands for it.
+        assert min(wrong) <= min(right) or {min(wrong), min(right)} <= {*week}, (
+            f"night {night} reaches less far back"
+        )
+        if night in week:
+            assert {each for each in right if each < week.start} <= wrong, night
+    assert wrong == right
+
+
+def test_a_clock_that_jumps_at_every_run_does_not_fill_the_storage() -> None:
+    *_, kept = nights({"keep-daily": 7}, lambda night: -2 * night)
+    assert len(kept) <= 11
+
+
+def test_the_settings_keep_their_count_while_their_names_run_ahead_of_the_clock() -> None:
+    day, now, rules = 86_400, int(START.timestamp()), {"keep-daily": 3}
+    archives = {f"old {n}": now + n * day for n in range(3)}
+    archives |= {f"new {n}": now + 365 * day + n for n in range(5)}
+    gone = of_settings(archives, rules, now + 7 * day)
+    assert {each.name for each in gone.things} == {"new 0", "new 1"}
+    assert not of_settings(archives, rules, now + 7 * day, rescue=now + 400 * day).things
+    assert not of_settings(archives, {}, now).things

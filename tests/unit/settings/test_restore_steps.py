@@ -22,6 +22,7 @@ from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.guests.vm_config import VmConfig
+from kvorum.keep.permit import Thing
 from kvorum.moving.archive import Archive
 from kvorum.network.vnets import config, stored
 from kvorum.replication.records.config import jobs
@@ -222,8 +223,9 @@ def test_only_near_archives_of_the_same_cluster_may_be_of_one_run() -> None:
 
 def test_retention_spares_other_nodes_and_clusters() -> None:
     old = [Name(at, node, key) for at in (1, 2) for node in ("n1", "n2") for key in ("a", "b")]
-    assert shelves.expired(Name(3, "n1", "a"), old, {"keep-last": 2}) == [Name(1, "n1", "a")]
-    assert shelves.expired(Name(3, "n1", "a"), old, {}) == []
+    permit = shelves.expired(Name(3, "n1", "a"), old, {"keep-last": 2}, rescue=0)
+    assert permit.things == {Thing.of_volume(Name(1, "n1", "a"))}
+    assert not shelves.expired(Name(3, "n1", "a"), old, {}, rescue=0).things
 
 
 async def test_the_key_is_due_once_and_again_for_a_new_storage() -> None:

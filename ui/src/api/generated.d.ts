@@ -4383,6 +4383,16 @@ export interface Answers {
       earlier?: 0 | 1;
       encrypted?: string;
       state?: string;
+      made?: {
+        order: number;
+        time: number;
+        owner: string;
+        rescue: number;
+        job: string;
+        user: string;
+        disks: { [key: string]: string };
+      };
+      unreadable?: "record" | "place";
     }>;
   };
   "POST /nodes/{}/storage/{}/content": { data: string };

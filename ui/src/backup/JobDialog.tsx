@@ -132,7 +132,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
           setChoseRetention(true);
           set({ retention: chosen as Retention });
         }}
-        hint={{ storage: storageRetention, rules: t.prunesExisting, all: undefined }[form.retention]}
+        hint={{ storage: storageRetention, rules: t.prunesOwn, all: undefined }[form.retention]}
         error={errors["prune-backups"]}
       />
       {form.retention === "rules" && (

@@ -117,6 +117,7 @@ it("an immediate run gets the job's options, but not its schedule", () => {
   expect(printRun(NIGHTLY)).toEqual({
     ...{ all: 1, storage: "nas", mode: "snapshot", compress: "zstd", "restore-test": 1 },
     "prune-backups": "keep-daily=7,keep-weekly=4",
+    "job-id": NIGHTLY.id,
   });
 });
 

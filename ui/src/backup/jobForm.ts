@@ -188,6 +188,8 @@ export function printRun(job: BackupJob): Parameters {
   const options = Object.entries<unknown>(job).filter(
     ([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key),
   );
+  // With the job's id, the run prunes only the job's backups, and later runs prune this one.
+  options.push(["job-id", job.id]);
   return Object.fromEntries(
     options.map(([key, value]) => [
       key,

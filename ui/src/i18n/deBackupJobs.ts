@@ -129,8 +129,7 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     compressions: { zstd: "zstd (empfohlen)", gzip: "gzip", lzo: "lzo", "0": "keine" },
     retention: "Aufzubewahrende Sicherungen je VM",
     storageKeeps: (storage, counts) => `${storage} behält: ${counts}`,
-    prunesExisting:
-      "Jeder Lauf löscht die übrigen Sicherungen seiner VMs auf diesem Storage, auch die schon vorhandenen.",
+    prunesOwn: "Der Job löscht nur Sicherungen, die von ihm stammen.",
     retentions: { storage: "wie beim Storage festgelegt", all: "alle", rules: "nach Anzahl" },
     rules: {
       "keep-last": "Letzte",

@@ -124,8 +124,7 @@ export const enBackupJobs = {
     compressions: { zstd: "zstd (recommended)", gzip: "gzip", lzo: "lzo", "0": "none" },
     retention: "Backups to keep of each VM",
     storageKeeps: (storage: string, counts: string) => `${storage} keeps: ${counts}`,
-    prunesExisting:
-      "Each run deletes the other backups of its VMs on this storage, also those that exist now.",
+    prunesOwn: "The job deletes only backups that it has made.",
     retentions: { storage: "as set for the storage", all: "all", rules: "by number" },
     rules: {
       "keep-last": "Last",

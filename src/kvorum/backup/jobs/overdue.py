@@ -53,6 +53,8 @@ class BackupState(msgspec.Struct, frozen=True):
     """The keys of the disks or mount points in the last good backup. ``None`` if they are unknown."""
     jobs: Mapping[str, BackupState] = {}
     """The same for each job of the guest alone, by its id."""
+    order: int = 0
+    """The order of the last good backup. The next one gets a higher order, in whichever place."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
 from kvorum.access import read_users
-from kvorum.backup.jobs import backup_jobs, coverage, rivals
+from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs import owners as job_owners
 from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
@@ -29,6 +30,7 @@ from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters,
 from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.storage import Storages
+from kvorum.store import Edit, edit_files
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
@@ -186,8 +188,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
         _check_selection({**settings})
         return file.with_section("vzdump", id, settings)
 
-    await change_jobs(ctx.store, add, who=ctx.identity.name)
-    await _warn_of_rivals(ctx, id)
+    await _change_with_title(ctx, add, id, job_owners.new_title())
 
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
@@ -205,7 +206,6 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     await change_jobs(
         ctx.store, lambda file: _updated(ctx, p, settings, file), who=ctx.identity.name, digest=p.digest
     )
-    await _warn_of_rivals(ctx, p.id)
 
 
 def _updated(
@@ -229,8 +229,20 @@ def _updated(
 
 @method("DELETE", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: JobId) -> None:
-    """Remove a backup job. The backups that it has made are kept."""
-    await change_jobs(ctx.store, lambda file: file.without(_job(ctx, p.id)), who=ctx.identity.name)
+    """Remove a backup job. The backups that it has made stay until you delete them."""
+    await _change_with_title(ctx, lambda file: file.without(_job(ctx, p.id)), p.id, None)
+
+
+async def _change_with_title(
+    ctx: Context, changed: Callable[[SectionFile], SectionFile], id: str, title: job_owners.Title | None
+) -> None:
+    """Change jobs.cfg and a job's title at once."""
+
+    def change(edit: Edit) -> None:
+        edit.write(FILE, changed(GUARDS.parse(edit.text(FILE))).render())
+        job_owners.change(edit, {id: title})
+
+    await edit_files(ctx.store, change, who=ctx.identity.name)
 
 
 @method("GET", "/cluster/backup/{id}/included_volumes", permission=AUDIT)
@@ -351,18 +363,6 @@ async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None
 def _guests(ctx: Context, job: Section) -> set[int]:
     users = ctx.store.read("user.cfg")
     return coverage.covered([job], owners(ctx.store.guests()), users.text if users else "")
-
-
-async def _warn_of_rivals(ctx: Context, id: str) -> None:
-    """Warn if a job and another one remove each other's backups."""
-    defaults, storages = await _defaults(ctx), ctx.service(Storages).config().entries
-    keepers = {
-        job.id: rivals.keeper(job, _guests(ctx, job), storages, defaults)
-        for job in backup_jobs(ctx.store).values()
-        if "dumpdir" not in job.options
-    }
-    if (saved := keepers.pop(id, None)) is not None:
-        ctx.warnings.extend(rivals.warnings(saved, keepers.values()))
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:

@@ -10,10 +10,8 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.backup.places import retention
 from kvorum.backup.places.model import Copy, Place
-from kvorum.backup.places.pruner import Pruner, expired_copies
-from kvorum.backup.places.retention import Side
+from kvorum.backup.places.pruner import Pruner
 from kvorum.core.errors import ParameterError
 from kvorum.interface import (
     Command,
@@ -29,9 +27,12 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.keep import backups
+from kvorum.keep.permit import Permit
 from kvorum.storage import prune, rights
 from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.storages import Storages
+from kvorum.store import rescue_marker
 
 _PATH = "/nodes/{node}/storage/{storage}/prunebackups"
 _AUDIT = Privilege("/storage/{storage}", "Datastore.Audit", "Datastore.AllocateSpace", any_of=True)
@@ -75,7 +76,7 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
 @method("DELETE", _PATH, permission=LoggedIn(), where=Where.NODE, protected=True, task=True,
         commands=(Command("pvesm prune-backups", "storage"),))  # fmt: skip
 async def remove(ctx: Context, p: PruneParameters) -> Work:
-    """Remove the backups on a storage that the retention rules don't keep.
+    """Remove the backups on a storage that the retention rules don't keep, whichever job has made them.
     Renamed backups are always kept, and so are those that are protected here or in another place.
     """
     acl_path = f"/storage/{p.storage}"
@@ -92,16 +93,14 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
-        marked = await _marked(ctx, p, rules, rights.BACKUP)
-        permit = expired_copies(copy for _, copy in marked if copy is not None)
-        for row, copy in marked:
-            if copy is not None and pruner.is_being_read(copy):
+        for row, expired in await _marked(ctx, p, rules, rights.BACKUP):
+            if expired is not None and pruner.is_being_read(expired[0]):
                 log.line(f"{'keep':<9} {row['volid']} (its files are being read)")
                 continue
             log.line(f"{row['mark']:<9} {row['volid']}")
             try:
-                if copy is not None:
-                    await pruner.remove(copy, permit)
+                if expired is not None:
+                    await pruner.remove(*expired)
             except StorageError as error:
                 log.warn(f"could not remove '{row['volid']}': {error}")
         await pruner.reclaim(Place(p.storage, ctx.store.node), log)
@@ -128,27 +127,30 @@ def _rules(ctx: Context, p: PruneParameters) -> Mapping[str, int]:
 
 async def _marked(
     ctx: Context, p: PruneParameters, rules: Mapping[str, int], *privileges: str
-) -> list[tuple[PruneRow, Copy | None]]:
+) -> list[tuple[PruneRow, tuple[Copy, Permit] | None]]:
     """Returns a row for each backup on which the caller has one of the ``privileges``, newest first.
 
-    A row has its copy if that expires.
+    A row has its copy and the permit if that expires.
     """
     volumes = await ctx.service(Storages).content(p.storage, content=("backup",))
     volumes = [volume for volume in volumes if any(rights.may_use(ctx, volume, one) for one in privileges)]
     copies = {
         each.name: each for each in ctx.service(Pruner).copies(Place(p.storage, ctx.store.node), volumes)
     }
-    expired = {each.name: each for each in retention.expired([Side(list(copies.values()), rules)])}
+    rescue = rescue_marker.pending(ctx.store)
+    permits = backups.of_command(list(copies.values()), rules, rescue.time if rescue else 0)
+    expired = {copy.name: (copy, permit) for copy, permit in permits.items()}
     rows = []
     for volume in volumes:
         row = PruneRow(volid=volume.volid, ctime=volume.ctime, type="unknown", mark="renamed")
         if volume.vmid is not None:
             row["vmid"] = volume.vmid
         if (parsed := prune.parse_backup_name(volume.volid)) is not None:
-            row["type"], row["vmid"], row["ctime"] = parsed[0], parsed[1], int(parsed[2].timestamp())
+            row["type"], row["vmid"] = parsed[0], parsed[1]
             unpinned = "remove" if volume.volid in expired else "keep"
             row["mark"] = "protected" if copies[volume.volid].is_pinned else unpinned
         if p.type in (None, row["type"]) and p.vmid in (None, row.get("vmid")):
             rows.append(row)
-    rows.sort(key=lambda row: (row["type"], row.get("vmid", 0), -row["ctime"], row["volid"]))
+    orders = {volume.volid: volume.order for volume in volumes}
+    rows.sort(key=lambda row: (row["type"], row.get("vmid", 0), -orders[row["volid"]], row["volid"]))
     return [(row, expired.get(row["volid"])) for row in rows]

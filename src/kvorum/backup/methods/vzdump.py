@@ -16,6 +16,7 @@ from kvorum.access import read_users
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import backup_jobs, watch
+from kvorum.backup.jobs import owners as job_owners
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
@@ -50,6 +51,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.decode import Decoder
+from kvorum.keep.backups import BY_HAND
 from kvorum.storage import Storages, rights
 from kvorum.store import Store, restore_marker
 from kvorum.tasks import TaskRunner
@@ -60,8 +62,8 @@ _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
 _PASSWORD = re.compile(r"^([ \t]*cipassword[ \t]*:[ \t]*).*", re.MULTILINE)
 _UNPRUNED = "this run prunes nothing on storage '{}', because that needs Datastore.Allocate there"
-_ROOT_ONLY = ("dumpdir", "script", "tmpdir", "job-id")
-_ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings")
+_ROOT_ONLY = ("dumpdir", "script", "tmpdir")
+_ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings", "job-id")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
 """The default options that reveal details of the node. Only callers with Sys.Audit on the node see them."""
 
@@ -74,7 +76,8 @@ class VzdumpParameters(BackupParameters):
         max_length=50,
         pattern=r"^\S+$",
         description=(
-            "The ID of the backup job, for the field 'job-id' of notifications. Only root may set it."
+            "Run as this backup job: the backups belong to the job, and only its backups are pruned. Also "
+            "sets the field 'job-id' of notifications. Needs Sys.Modify on /."
         ),
     )
     stop: Boolean = Field(
@@ -123,7 +126,8 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     unmanaged = (
         each for each in options.storages if not ctx.allowed(f"/storage/{each}", "Datastore.Allocate")
     )
-    options = replace(options, unmanaged=tuple(unmanaged))
+    owner = job_owners.of_jobs(ctx.store).get(options.job_id, BY_HAND)
+    options = replace(options, unmanaged=tuple(unmanaged), owner=owner)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in requested:

@@ -27,7 +27,7 @@ from kvorum.backup.worker.jobs import Disk, Notice, Packed, Send
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.blocks.nbd import NbdClient
-from kvorum.storage.kinds.pbs.catalog import MANIFEST, label_in
+from kvorum.storage.kinds.pbs.catalog import MANIFEST, label_in, record_file
 from kvorum.storage.kinds.pbs.keys import Key, Trust, short
 from kvorum.storage.kinds.pbs.server import Client, Refused
 
@@ -126,6 +126,8 @@ class _Writer:
         files = [self._send_file(file_names[key], text.encode()) for key, text in job.configs.items()]
         files += map(self._send_disk, self.plans)
         files.append(self._send_file(job.label.file, _LABEL_TEXT))
+        if job.made is not None:
+            files.append(self._send_file(record_file(job.made), msgspec.json.encode(job.made)))
         if job.wrapped_key:  # a plain blob, which counts as encrypted
             files.append(self._send_blob(formats.WRAPPED_KEY, formats.encode_blob(job.wrapped_key)))
         manifest = Manifest(

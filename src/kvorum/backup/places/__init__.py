@@ -1,9 +1,9 @@
 """Treats the copies of a backup as one backup with its places. All pruning goes through this package.
 
-    await pruner.prune_guest((type, vmid, identity), options, log)    # the places of a job
+    await pruner.prune_guest((type, vmid, identity), options, log, made=volid)    # the places of a job
 
-``model`` says which copies are one backup, ``lister`` finds them, ``retention`` decides, and ``pruner``
-removes them.
+``model`` says which copies are one backup, ``lister`` finds them, ``keep.backups`` decides, and
+``pruner`` removes them.
 
 The package also keeps each backup in its further places: on another node, or on another storage.
 

@@ -407,9 +407,14 @@ class Twins:
         finally:
             owed.is_busy = False
         await self._drop(owed)
-        if listed and debt.retention == self._retention(debt.options, backup_jobs(self._store)):
+        if (
+            listed
+            and listed.made
+            and debt.retention == self._retention(debt.options, backup_jobs(self._store))
+        ):
             with contextlib.suppress(KvorumError):  # the next run prunes
-                await self._reach.pruner.prune_guest((type.api, debt.vmid, debt.identity), debt.options, log)
+                series = (type.api, debt.vmid, debt.identity)
+                await self._reach.pruner.prune_guest(series, debt.options, log, made="")
 
     async def _save_settings(self, owed: _Open, place: Place, log: TaskLog) -> None:
         options, owed.is_busy, owed.moved_at = owed.debt.options, True, clock.now()

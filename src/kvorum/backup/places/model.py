@@ -1,45 +1,14 @@
-"""Defines a backup's copies and their places. Does no I/O."""
+"""Finds a backup's copies among the volumes of their places. Does no I/O."""
 
 from __future__ import annotations
 
-import datetime
-from collections.abc import Container, Hashable, Iterable
-from typing import NamedTuple
+from collections.abc import Container, Iterable
 
+from kvorum.keep.backups import Backup, Copy, Place
 from kvorum.storage import Volume, pins, prune
 from kvorum.storage.identities import ORIGINAL
 
-
-class Place(NamedTuple):
-    """A storage, and the node through which it is reached."""
-
-    storage: str
-    node: str
-
-    def __str__(self) -> str:
-        return f"storage '{self.storage}' on {self.node}"
-
-
-class Backup(NamedTuple):
-    """Identifies a backup in all its places."""
-
-    series: Hashable
-    """What is backed up. Only a backup of the same series displaces another."""
-    at: datetime.datetime
-    """The local time in the backup's name."""
-
-
-class Copy(NamedTuple):
-    """A backup in one place."""
-
-    backup: Backup
-    place: Place
-    name: str
-    """The volume id, or the name of an archive of the cluster's settings."""
-    is_pinned: bool = False
-    """Whether this copy or another one is protected."""
-    test: str = ""
-    """``ok`` or ``failed``, if the copy was tested or has proved damaged."""
+__all__ = ["Backup", "Copy", "Place", "backup_of", "copies_of"]
 
 
 def backup_of(volume: Volume) -> Backup | None:
@@ -54,9 +23,16 @@ def copies_of(place: Place, volumes: Iterable[Volume], pinned: Container[str] = 
     """Returns a place's backups, except renamed ones. ``pinned`` is the result of ``pins.pinned``."""
     return [
         Copy(
-            backup, place, volume.volid, bool(volume.protected) or pins.key_of(volume.volid) in pinned,
-            volume.verification.state if volume.verification else "",
+            backup,
+            place,
+            volume.volid,
+            order=volume.made.order if volume.made else backup.at.timestamp(),
+            owner=volume.made.owner if volume.made else None,
+            is_pinned=bool(volume.protected) or pins.key_of(volume.volid) in pinned,
+            test=volume.verification.state if volume.verification else "",
+            rescue=volume.made.rescue if volume.made else 0,
+            unreadable=volume.unreadable,
         )
         for volume in volumes
         if (backup := backup_of(volume)) is not None
-    ]  # fmt: skip
+    ]

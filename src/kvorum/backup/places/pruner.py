@@ -8,34 +8,28 @@ import datetime
 import time
 from collections.abc import Collection, Iterable, Mapping
 
-from kvorum.backup.places import retention
+from kvorum.backup.jobs import backup_jobs, keepers, owners
 from kvorum.backup.places.lister import ANSWER_S, PATH, Lister
 from kvorum.backup.places.model import Copy, Place, copies_of
-from kvorum.backup.places.retention import Side
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.interface import Peers, TaskLog
-from kvorum.keep import rules as keep_rules
+from kvorum.keep import backups
+from kvorum.keep.backups import Rules, Run, Side
 from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import StorageError, Storages, Volume, pins, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.identities import ORIGINAL
 from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.roles.backups import Backups, reclaim
-from kvorum.store import Store
+from kvorum.store import Store, rescue_marker
 
 
 def ready_nodes(store: Store) -> set[str]:
     """Returns the nodes that can take, list and remove copies now."""
     return {store.node, *store.membership.online}
-
-
-def expired_copies(copies: Iterable[Copy]) -> Permit:
-    """Returns the permit for the copies that a retention has given up."""
-    things = {each: Thing.of_volume(each.name) for each in copies}
-    return keep_rules.expired(things.values(), kept=(things[each] for each in things if each.is_pinned))
 
 
 class Pruner:
@@ -71,26 +65,39 @@ class Pruner:
             await self._call(place, "POST", {"storage": place.storage}, "/reclaim")
 
     async def prune_guest(
-        self, subject: tuple[str, int, str], options: BackupOptions, log: TaskLog, *, beforehand: bool = False
+        self, subject: tuple[str, int, str], options: BackupOptions, log: TaskLog, *, made: str | None
     ) -> None:
-        """Apply a job's retention to one guest in all places that answer. ``subject`` is its series.
+        """Prune a run's own backups of one guest in all places that answer. ``subject`` is its series.
 
-        ``beforehand`` says that the run has not written its backup yet. A later run prunes a place that does
-        not answer, so only the first place causes an error.
+        ``made`` is the volume that the run has just written, if any, or ``None`` if it is about to write one.
+        A later run prunes a place that does not answer, so only the first place causes an error.
         """
         first = Place(options.storage, self._store.node)
         scopes = self._scopes(first, options)
-        if not any(rules for _, rules in scopes):
+        if not any(rules for _, _, rules in scopes):
             return
         if options.rules:
             rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
             log.line(detail(f"prune older backups with retention: {rules}"))
-        found = await asyncio.gather(*(self._of_guest(places, subject, first) for places, _ in scopes))
-        sides = [Side(copies, rules) for copies, (_, rules) in zip(found, scopes, strict=True)]
-        coming, removed = datetime.datetime.fromtimestamp(time.time()) if beforehand else None, 0
-        expired = retention.expired(sides, keeps_tested=options.keeps_tested, coming=coming)
-        permit = expired_copies(expired)
-        for copy in expired:
+        found = await asyncio.gather(*(self._of_guest(places, subject, first) for _, places, _ in scopes))
+        sides = [
+            Side(copies, rules, self._heirs(subject[1], storage, options))
+            for copies, (storage, _, rules) in zip(found, scopes, strict=True)
+        ]
+        beforehand = made is None
+        run = Run(
+            options.owner,
+            made=next((each.backup for each in found[0] if each.name == made), None),
+            coming=datetime.datetime.fromtimestamp(time.time()) if beforehand else None,
+            keeps_tested=options.keeps_tested,
+        )
+        if rescue := rescue_marker.pending(self._store):
+            absent = ", ".join(rescue.absent)
+            log.line(
+                f"the backups from before the rescue stay until these nodes are back or removed: {absent}"
+            )
+        removed = 0
+        for copy, permit in backups.of_run(sides, run, rescue.time if rescue else 0).items():
             where = f" on {copy.place.node}" * (copy.place.node != first.node)
             if self.is_being_read(copy):
                 log.line(f"keeping backup '{copy.name}'{where} for now, because its files are being read")
@@ -126,8 +133,22 @@ class Pruner:
             return options.second_rules or {} if has_own else options.rules
         return {}
 
-    def _scopes(self, first: Place, options: BackupOptions) -> list[tuple[set[Place], Mapping[str, int]]]:
-        """Returns the places and the rules of each side."""
+    def _heirs(self, vmid: int, storage: str, options: BackupOptions) -> dict[str, Rules]:
+        """Returns ``Side.heirs``, or none if the run is not among them."""
+        titles = owners.titles(self._store.read(owners.FILE))
+        own = titles.get(options.job_id)
+        if own is None or not own.inherits(vmid, options.storage, storage):
+            return {}
+        heirs, entries = {}, self._storages.config().entries
+        for id, job in backup_jobs(self._store).items():
+            if id in titles and vmid in titles[id].guests:
+                rules = keepers.keeper(job, (), entries, {"storage": titles[id].first}).rules
+                if storage in rules:
+                    heirs[owners.owner_of(id, titles[id])] = rules[storage]
+        return heirs
+
+    def _scopes(self, first: Place, options: BackupOptions) -> list[tuple[str, set[Place], Rules]]:
+        """Returns the storage, the places and the rules of each side."""
         second, offsite = options.second, options.offsite
         sides = [{first}]
         if second is not None and second.storage == first.storage:
@@ -138,7 +159,8 @@ class Pruner:
         if offsite is not None:
             sides.append(self._places(offsite.storage, on_all_nodes=False))
         storages = [first.storage, *(each.storage for each in (second, offsite) if each is not None)]
-        return [(places, self.rules_in(name, options)) for places, name in zip(sides, storages, strict=True)]
+        pairs = zip(storages, sides, strict=True)
+        return [(name, places, self.rules_in(name, options)) for name, places in pairs]
 
     def _places(self, storage: str, on_all_nodes: bool) -> set[Place]:
         """A local folder counts on all nodes, and a local repository only with ``on_all_nodes``."""
@@ -161,7 +183,8 @@ class Pruner:
                 if place == first:
                     raise
                 return []
-            return [each for each in copies if each.backup.series == (type, vmid, identity or ORIGINAL)]
+            series = (type, vmid, identity or ORIGINAL)
+            return [each for each in copies if each.backup.series == series or each.unreadable]
 
         return [each for part in await asyncio.gather(*map(in_one, sorted(places))) for each in part]
 

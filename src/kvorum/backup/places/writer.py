@@ -143,7 +143,7 @@ class Writer:
             if not await self._is_missing(kind, order):
                 return None
             await self._intents.finish(self._remove)
-            target = await target_of_copy(self._storages, type, vmid, at, order.options)
+            target = await target_of_copy(self._storages, type, vmid, at, order.options, order.original.made)
             point = origins.mark(order.volume.storage) + secrets.token_hex(4)
             with self._intents.operation() as intent:
                 record = Partial(storage=kind.id, file=target.unfinished)

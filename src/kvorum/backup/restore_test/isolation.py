@@ -107,4 +107,4 @@ def next_backup(
 
 def _age_key(volume: Volume) -> tuple[int, str]:
     """Returns a key that sorts backups by age. Backups made in the same second are sorted by name."""
-    return volume.ctime or 0, volume.volid
+    return volume.order, volume.volid

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
+from kvorum.keep import periods
 from kvorum.storage import prune
 
 DEFAULT_RULES = "keep-last=3,keep-hourly=24,keep-daily=7"
@@ -53,5 +54,5 @@ def of_job(config: GuestConfig, job: str) -> list[tree.Snapshot]:
 def expired(config: GuestConfig, job: str, rules: Mapping[str, int]) -> list[str]:
     """Returns the names of a job's snapshots that its rules don't keep, the oldest first."""
     own = of_job(config, job)
-    kept = prune.indexes_to_keep([datetime.datetime.fromtimestamp(each.taken_at) for each in own], rules)
+    kept = periods.indexes_to_keep([datetime.datetime.fromtimestamp(each.taken_at) for each in own], rules)
     return [each.name for index, each in enumerate(own) if index not in kept][::-1]

@@ -7,10 +7,12 @@ import contextlib
 import logging
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from kvorum.backup.errors import BackupError
+from kvorum.backup.jobs.overdue import BackupState
+from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.places.model import Place
 from kvorum.backup.places.pruner import Pruner
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
@@ -32,6 +34,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
+from kvorum.guests import disk_ids
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
@@ -42,10 +45,12 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.disk_faults import known_damage
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointInTime, PointsInTime
-from kvorum.storage import identities
+from kvorum.storage import Volume, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.pbs.storage import PbsStorage
+from kvorum.storage.model import Made
 from kvorum.storage.space import Need
+from kvorum.store import rescue_marker
 
 log = logging.getLogger(__name__)
 
@@ -93,9 +98,25 @@ class GuestBackups:
             return self._storages.config().get(options.storage).kind is PbsStorage
         return False
 
-    async def target(self, vmid: int, options: BackupOptions) -> Target:
-        """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
-        return await target_of(self._storages, self._manager.type_of(vmid), vmid, options)
+    async def target(self, vmid: int, options: BackupOptions, who: str, listed: Sequence[Volume]) -> Target:
+        """Returns the destination of a backup that starts now. Raises ``KvorumError``.
+
+        ``listed`` is the result of ``make_room``.
+        """
+        store, config = self._manager.store, self._manager.registry.config(vmid)
+        known, rescue = disk_ids.read(store, vmid), rescue_marker.pending(store)
+        included = (key for key in config.disks if key not in config.left_out_of_backups)
+        ids = {key: disk_ids.of(known, str(config.disks[key].volume)).id for key in included}
+        made = Made(
+            order=last_backups(store).get(vmid, BackupState()).order + 1,
+            time=0,
+            owner=options.owner,
+            rescue=rescue.time if rescue else 0,
+            job=options.job_id if options.owner else "",
+            user=who,
+            disks={key: id for key, id in ids.items() if id},
+        )
+        return await target_of(self._storages, config.type, vmid, options, made, listed)
 
     async def back_up(
         self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str
@@ -166,28 +187,32 @@ class GuestBackups:
             timeline = config.type.timeline(config.vmid)
             raise BackupError(f"{config.label}: {damage}, so its new backup does not count; see '{timeline}'")
 
-    async def make_room(self, vmid: int, options: BackupOptions, log: InfoLog, *, has_failed: bool) -> None:
+    async def make_room(
+        self, vmid: int, options: BackupOptions, log: InfoLog, *, has_failed: bool
+    ) -> list[Volume]:
         """Apply the retention first if the last backup has failed, or if its size no longer fits.
 
-        Raises ``NoSpace`` if it does not fit afterwards.
+        Returns the files that the guest's id had on the storage. Raises ``NoSpace`` if the backup does not
+        fit afterwards.
         """
         if not options.storage:
-            return
+            return []
         size = 0
+        listed = []
         if not isinstance(kind := self._storages.get(options.storage), BackupStorage):
             await kind.activate()
-            own = [
-                each for each in await self._storages.content(kind.id, vmid, ("backup",)) if not each.earlier
-            ]
-            size = max(((each.ctime, each.size) for each in own if not each.has_failed), default=(0, 0))[1]
+            listed = await self._storages.content(kind.id, vmid, ("backup",))
+            sound = (each for each in listed if not (each.earlier or each.has_failed))
+            size = max(((each.order, each.size) for each in sound), default=(0, 0))[1]
         if not (has_failed or await room.shortage(self._storages, kind.id, size)):
-            return
-        await self._pruner.prune_guest(self._series(vmid), options, log, beforehand=True)
+            return listed
+        await self._pruner.prune_guest(self._series(vmid), options, log, made=None)
         await self.reclaim(options, log)
         # A guest that has become smaller would never get another backup by the size of its last one.
         size = min(size, await self.data_bytes(vmid))
         if reason := await room.shortage(self._storages, kind.id, size):
             raise room.refusal(reason)
+        return listed
 
     async def data_bytes(self, vmid: int) -> int:
         """Returns the data on the disks that a guest's backup includes. Raises ``KvorumError``."""
@@ -196,9 +221,9 @@ class GuestBackups:
         sizes = {disk.volume: disk.size_bytes or 0 for disk in disks if disk.volume and not disk.is_cdrom}
         return sum([await self._storages.volumes.data_bytes(*each) for each in sizes.items()])
 
-    async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
-        """Remove the guest's backups that the retention rules don't keep. Those of an earlier guest stay."""
-        await self._pruner.prune_guest(self._series(vmid), options, log)
+    async def prune(self, vmid: int, target: Target, log: InfoLog) -> None:
+        """Remove the run's older backups that its rules don't keep. Those of an earlier guest stay."""
+        await self._pruner.prune_guest(self._series(vmid), target.options, log, made=target.volid)
 
     def rules(self, options: BackupOptions) -> Mapping[str, int]:
         """Returns the rules that a job applies in its first place."""

@@ -203,15 +203,15 @@ class BackupJobs:
             hook = HookScript(options.script, log.line, {**environment, "HOSTNAME": name})
             await hook.run("backup-start", *hook_args)
             has_failed = self._reporter.has_failed(vmid, options.job_id)
-            await self._backups.make_room(vmid, options, log, has_failed=has_failed)
-            target = await self._backups.target(vmid, options)
+            listed = await self._backups.make_room(vmid, options, log, has_failed=has_failed)
+            target = await self._backups.target(vmid, options, who, listed)
             if job.twins is not None:
                 job.owed.append(target.volid)
                 await job.twins.owe(vmid, target.volid, options, log)
             size, disks = await self._backups.back_up(vmid, target, hook, log, who)
             # The backup is good, even if a later step fails.
-            await self._reporter.record_success(vmid, start_time, options, disks)
-            await self._backups.prune(vmid, options, log)
+            await self._reporter.record_success(vmid, start_time, options, disks, target.order)
+            await self._backups.prune(vmid, target, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(
                 task_lines.result(

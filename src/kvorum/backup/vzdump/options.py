@@ -12,6 +12,7 @@ from typing import Literal, cast, get_args
 
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.keep.backups import BY_HAND
 from kvorum.storage import prune
 
 Mode = Literal["snapshot", "suspend", "stop"]
@@ -78,6 +79,8 @@ class BackupOptions:
     """Whether the newest backup that has passed its test stays."""
     unmanaged: tuple[str, ...] = ()
     """The storages on which the run's user lacks ``Datastore.Allocate``."""
+    owner: str = BY_HAND
+    """Whose backups the run makes and prunes (``jobs.owners``)."""
 
     @property
     def storages(self) -> list[str]:

@@ -37,7 +37,7 @@ class BackupReporter:
         self._defaults = defaults
 
     async def record_success(
-        self, vmid: int, start_time: float, options: BackupOptions, disks: tuple[str, ...]
+        self, vmid: int, start_time: float, options: BackupOptions, disks: tuple[str, ...], order: int
     ) -> None:
         """Record a guest's successful backup in backup-state.json.
 
@@ -45,7 +45,7 @@ class BackupReporter:
         """
         await self._record(
             [vmid], options.job_id, last_success=start_time, last_failure=0.0, ended=time.time(),
-            storage=options.storage, node=self._store.node, disks=disks,
+            storage=options.storage, node=self._store.node, disks=disks, order=order,
         )  # fmt: skip
 
     async def record_failure(self, vmids: Sequence[int], job: str) -> None:

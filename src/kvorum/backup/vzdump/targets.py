@@ -7,10 +7,12 @@ import contextlib
 import time
 from abc import ABC, abstractmethod
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from msgspec.structs import asdict
+from msgspec.structs import replace as replace_fields
 
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
@@ -24,22 +26,30 @@ from kvorum.core.reconciler import until
 from kvorum.interface import TaskLog
 from kvorum.keep import rules
 from kvorum.keep.permit import Thing
-from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage import StorageError, StorageKind, Storages, Volume
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.errors import NoSpace
-from kvorum.storage.kinds.directory.attributes import identity_path, note_size, remove_failure_logs
+from kvorum.storage.kinds.directory.attributes import (
+    identity_path,
+    note_size,
+    record_path,
+    record_text,
+    remove_failure_logs,
+)
 from kvorum.storage.kinds.pbs.catalog import Label, Name, Snapshot
 from kvorum.storage.kinds.pbs.server import Locked
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.kinds.restic.catalog import Catalog, Record, data_tags
+from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
-from kvorum.storage.model import Verification
+from kvorum.storage.model import Made, Verification
 from kvorum.storage.roles.backups import Backups
 
 MAX_CLOCK_WAIT_S = 5.0
 """How long a backup waits if its guest's previous backup on a server seems to be from the future."""
 MAX_AHEAD_S = 86400
 """Nothing builds on a backup that is dated further ahead. It would stay the newest, and end all checks."""
+MAX_ORDER = 1 << 40
+"""No backup follows one with a higher order. Anybody who writes to a storage can make up an order."""
 KEPT_FAILURE_LOGS = 10
 """How many logs of a guest's failed backups a storage keeps. Retention removes a log only with its backup."""
 ANNOTATE_WAIT_S = 60.0
@@ -70,6 +80,13 @@ class Target(ABC):
 
     Only incremental backups use this id.
     """
+    made: Made | None = None
+    """The backup's record. A copy has that of its original, which may have none."""
+
+    @property
+    def order(self) -> int:
+        """The backup's order, or 0."""
+        return self.made.order if self.made else 0
 
     @property
     def volid(self) -> str:
@@ -116,10 +133,13 @@ class File(Target):
         return str(self.stored[1]) if self.stored else ""
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
-        options = self.options
+        options, path = self.options, Path(self.name)
+        sidecars = {str(identity_path(path)): f"{identity}\n"}
+        if self.made is not None and self.stored is not None:
+            sidecars[str(record_path(path))] = record_text(self.made)
         return Pack(
             archive=self.name, configs=configs, disks=disks, compress=options.compress,
-            sidecars={str(identity_path(Path(self.name))): f"{identity}\n"},
+            sidecars=sidecars,
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
 
@@ -151,6 +171,8 @@ class _Repository(Target):
     vmid: int
     at: int
     catalog: Catalog
+    present: Sequence[Backup]
+    """All backups of the guest's id. ``catalog`` lacks those from the future."""
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Save:
         options, previous = self.options, self.catalog.newest(self.vmid)
@@ -167,7 +189,7 @@ class _Repository(Target):
     async def complete(self, point: str, packed: Packed, notes: str, identity: str, log: TaskLog) -> None:
         record = Record(
             key=point, size=packed.total, added=packed.file_bytes, identity=identity or None,
-            notes=notes or None, protected=self.options.protected or None,
+            notes=notes or None, protected=self.options.protected or None, made=self.made,
         )  # fmt: skip
         await self.kind.complete(self.volume, record)
 
@@ -191,12 +213,13 @@ class _Server(Target):
     snapshot: Snapshot
     number: int
     trusts_chunks: bool
+    present: Sequence[Volume]
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Send:
         options, keyring = self.options, self.kind.keyring
         return Send(
             snapshot=self.snapshot, label=Label(self.number, point, identity), base=self.base,
-            trusts_chunks=self.trusts_chunks, configs=configs, disks=disks,
+            trusts_chunks=self.trusts_chunks, configs=configs, disks=disks, made=self.made,
             key=keyring.present.key if keyring.present else None, wrapped_key=keyring.wrapped,
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
@@ -239,29 +262,53 @@ class _Server(Target):
                 await self.kind.save_verification(volume, result)
 
 
-async def target_of(storages: Storages, type: GuestType, vmid: int, options: BackupOptions) -> Target:
-    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
+async def target_of(
+    storages: Storages,
+    type: GuestType,
+    vmid: int,
+    options: BackupOptions,
+    made: Made,
+    files: Sequence[Volume],
+) -> Target:
+    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``.
+
+    ``made`` gets its time here, and an order above all others in the place. ``files`` are the guest's backups
+    there, if the place is a folder.
+    """
     if options.storage and isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
-        return await _on_server(storages, kind, type, vmid, options)
+        server = await _on_server(storages, kind, type, vmid, options)
+        return _recorded(server, made, server.snapshot.name.time, (each.order for each in server.present))
     while True:
         now = time.time()  # the clock of strftime lags behind this one
         stem = _stem(type, vmid, now)
         target = await _named(storages, type, vmid, int(now), options)
-        if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
+        orders = {each.volid: each.order for each in files}
+        for each in target.present if isinstance(target, _Repository) else ():
+            orders[each.name] = (
+                each.state.made.order if each.state.made else int(each.snapshot.time.timestamp())
+            )
+        # A clock that was set back, or another zone, can give the name of an older backup.
+        is_taken = any(stem in name for name in orders)
+        if not is_taken and (place := target.name.rpartition(stem)[0] + stem) not in _recent:
             _recent.append(place)
-            return target
+            return _recorded(target, made, int(now), orders.values())
         await _until_second(int(now) + 1)  # or this backup would replace the previous one
 
 
+def _recorded(target: Target, made: Made, at: int, orders: Iterable[int]) -> Target:
+    order = max(at, made.order, *(each + 1 for each in orders if each < MAX_ORDER))
+    return replace(target, made=replace_fields(made, order=order, time=at))
+
+
 async def target_of_copy(
-    storages: Storages, type: GuestType, vmid: int, at: int, options: BackupOptions
+    storages: Storages, type: GuestType, vmid: int, at: int, options: BackupOptions, made: Made | None
 ) -> Target:
     """Like ``target_of``, for a copy of the backup that began at the Unix time ``at``."""
     if isinstance(kind := backup_storage(storages, options.storage), PbsStorage):
-        return await _on_server(storages, kind, type, vmid, options, at)
+        return replace(await _on_server(storages, kind, type, vmid, options, at), made=made)
     target, stem = await _named(storages, type, vmid, at, options), _stem(type, vmid, at)
     _recent.append(target.name.rpartition(stem)[0] + stem)
-    return target
+    return replace(target, made=made)
 
 
 def _stem(type: GuestType, vmid: int, at: float) -> str:
@@ -318,6 +365,7 @@ async def _in_repository(
     options: BackupOptions,
 ) -> Target:
     (type, vmid, at), catalog = subject, await kind.catalog(create=True)
+    present = [each for each in catalog.backups if each.vmid == vmid]
     catalog = catalog.until(time.time() + MAX_AHEAD_S)
     previous = catalog.newest(vmid)
     return _Repository(
@@ -328,6 +376,7 @@ async def _in_repository(
         base=previous.state.key if previous is not None else "",
         storages=storages,
         catalog=catalog,
+        present=present,
         vmid=vmid,
         at=at,
         kind=kind,
@@ -337,7 +386,7 @@ async def _in_repository(
 
 async def _on_server(
     storages: Storages, kind: PbsStorage, type: GuestType, vmid: int, options: BackupOptions, at: int = 0
-) -> Target:
+) -> _Server:
     rows = list((await kind.rows(vmid, type.prefix)).values())
     previous = rows[-1] if rows else None
     # The server accepts only a backup that is newer than the guest's last one.
@@ -361,7 +410,7 @@ async def _on_server(
         options=options, name=str(snapshot), log=folder / f"{type.api}-{vmid}.log", tracker=_tracker(kind),
         base=label.point if label is not None and not is_damaged else "", kind=kind, snapshot=snapshot,
         number=label.number + 1 if label is not None else 1, trusts_chunks=not is_damaged,
-        storages=storages,
+        storages=storages, present=[row.volume(kind.id) for row in rows],
     )  # fmt: skip
 
 

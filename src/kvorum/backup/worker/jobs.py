@@ -14,6 +14,7 @@ from kvorum.qemu.transport.file import ServedFile
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.pbs.keys import Key
 from kvorum.storage.kinds.restic.repository import Repository, Snapshot
+from kvorum.storage.model import Made
 
 Archive = str | Snapshot | pbs.Snapshot
 """A backup: the path of its file, or its snapshot in a repository or on a backup server."""
@@ -183,6 +184,7 @@ class Send(_Writing, frozen=True, kw_only=True, tag="send"):
 
     snapshot: pbs.Snapshot
     label: pbs.Label
+    made: Made | None = None
     base: str = ""
     """The id of the point in time since which the dirty bitmaps show the changes."""
     trusts_chunks: bool = True

@@ -11,10 +11,11 @@ from urllib.parse import quote
 
 import msgspec
 
-from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, running
+from kvorum.guests.registry import owners
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
@@ -69,7 +70,7 @@ class Steps:
             case "schedule":
                 return await self._schedule(ctx, vmid, step)
             case "back-up":
-                return await self.call(ctx, "POST", f"/nodes/{node}/vzdump", {**step.settings, "vmid": vmid})
+                return await self._back_up(ctx, vmid, step)
             case "test":
                 return await self._test(ctx, vmid, step.settings["storage"])
 
@@ -79,6 +80,16 @@ class Steps:
             return Taken()
         path = f"/nodes/{ctx.store.node}/{config.type.api}/{vmid}/config"
         return await self.call(ctx, "PUT", path, {"onboot": 1})
+
+    async def _back_up(self, ctx: Context, vmid: int, step: Step) -> Taken:
+        """The backup belongs to the guest's job, whose retention would otherwise never remove it."""
+        request: dict[str, object] = {**step.settings, "vmid": vmid}
+        guests, users = owners(ctx.store.guests()), ctx.store.read("user.cfg")
+        for job in backup_jobs(ctx.store).values() if ctx.allowed("/", "Sys.Modify") else ():
+            is_covered = vmid in coverage.covered([job], guests, users.text if users else "")
+            if is_covered and job.options.get("storage") == step.settings["storage"]:
+                request.setdefault("job-id", job.id)
+        return await self.call(ctx, "POST", f"/nodes/{ctx.store.node}/vzdump", request)
 
     async def _test(self, ctx: Context, vmid: int, storage: str) -> Taken:
         volumes = await ctx.service(Storages).content(storage, vmid, ("backup",))

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.backup.jobs import backup_jobs, coverage, rivals
+from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs.keepers import Keeper, keeper
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import owners
@@ -132,17 +133,17 @@ async def _rooms(ctx: Context, asked: Collection[str]) -> dict[str, RoomSurvey]:
     return {entry.id: room for entry, room in zip(entries, rooms, strict=True) if room is not None}
 
 
-def _keepers(ctx: Context) -> list[rivals.Keeper]:
+def _keepers(ctx: Context) -> list[Keeper]:
     """Returns what the enabled backup jobs keep on each storage."""
     users, guests, keepers = ctx.store.read("user.cfg"), owners(ctx.store.guests()), []
     storages = ctx.service(Storages).config().entries
     for job in filter(enabled, backup_jobs(ctx.store).values()):
         vmids = coverage.covered([job], guests, users.text if users else "")
-        keepers.append(rivals.keeper(job, vmids, storages, {}))
+        keepers.append(keeper(job, vmids, storages, {}))
     return keepers
 
 
-async def _room(ctx: Context, entry: StorageEntry, keepers: Collection[rivals.Keeper]) -> RoomSurvey | None:
+async def _room(ctx: Context, entry: StorageEntry, keepers: Collection[Keeper]) -> RoomSurvey | None:
     storages = ctx.service(Storages)
     if (status := (await storages.state(entry)).status) is None:
         return None
@@ -176,19 +177,17 @@ async def _largest_bytes(ctx: Context, entry: StorageEntry) -> int:
     return max(sizes.values(), default=0)
 
 
-async def _growth_bytes(storages: Storages, entry: StorageEntry, keepers: Collection[rivals.Keeper]) -> int:
-    if not (keepers := [keeper for keeper in keepers if entry.id in keeper.rules]):
+async def _growth_bytes(storages: Storages, entry: StorageEntry, keepers: Collection[Keeper]) -> int:
+    if not (keepers := [each for each in keepers if entry.id in each.rules]):
         return 0
     deduplicates, sizes = issubclass(entry.kind, BackupStorage), dict[int, list[int]]()
     for volume in sorted(await storages.content(entry.id, None, ("backup",)), key=lambda each: each.ctime):
         if volume.vmid is not None and not volume.earlier:
             sizes.setdefault(volume.vmid, []).append(volume.used if deduplicates else volume.size)
     growths = Counter[int]()
-    for keeper in keepers:
-        for vmid in sizes.keys() & keeper.vmids:
-            growths[vmid] = max(
-                growths[vmid], growth_bytes(sizes[vmid], keeper.rules[entry.id], deduplicates)
-            )
+    for each in keepers:
+        for vmid in sizes.keys() & each.vmids:
+            growths[vmid] = max(growths[vmid], growth_bytes(sizes[vmid], each.rules[entry.id], deduplicates))
     return growths.total()
 
 

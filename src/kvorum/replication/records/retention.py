@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
+from kvorum.keep.periods import indexes_to_keep
 from kvorum.storage import prune
 
 MAX_POINTS = 1000
@@ -62,13 +63,13 @@ class Retention:
         """
         merged = heapq.merge(in_disks, in_replica[:-1], key=lambda each: int(each.at))
         newest_first = [*merged, *in_replica[-1:]][::-1]
-        kept = prune.indexes_to_keep([_local(each.at) for each in newest_first], dict(self.rules))
+        kept = indexes_to_keep([_local(each.at) for each in newest_first], dict(self.rules))
         return {each.name for each in newest_first} - {newest_first[index].name for index in kept}
 
     def tells_apart(self, earlier: float, later: float) -> bool:
         """Returns whether two times lie in different hours, days or other periods that a rule counts."""
         times, periods = [_local(later), _local(earlier)], dict(self.rules).keys() - {"keep-last"}
-        return any(len(prune.indexes_to_keep(times, {rule: 2})) > 1 for rule in periods)
+        return any(len(indexes_to_keep(times, {rule: 2})) > 1 for rule in periods)
 
     def giving_way(self, names: Sequence[str]) -> set[str]:
         """Returns the points that go next for lack of space: every other one, in the order of their ages.

@@ -2,15 +2,18 @@
 
 ``FILE.notes`` contains the notes, and ``FILE.verified`` the result of the last restore test. If the empty
 file ``FILE.protected`` exists, the backup is protected against removal. A further file has the identity of
-the backup's VM (see ``identity_path``), and another one the backup's size.
+the backup's VM (see ``identity_path``), another one the backup's size, and another one its record.
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
+import zlib
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 import msgspec
 
@@ -18,7 +21,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage import identities
 from kvorum.storage.errors import StorageError
-from kvorum.storage.model import Verification
+from kvorum.storage.model import Made, Verification
 
 SUFFIXES = frozenset((".notes", ".protected", ".verified", ".log", ".part"))
 """The suffixes of the auxiliary files in a backup folder. These files are not listed as backups."""
@@ -32,25 +35,60 @@ class Attributes(TypedDict, total=False):
     protected: bool
     verification: Verification
     identity: str | None
+    made: Made
+    unreadable: Literal["record"]
 
 
 def read(path: Path, content: str, stat: os.stat_result) -> Attributes:
     """Returns the attributes of a backup, or an empty dict for any other type of content."""
     if content != "backup":
         return {}
-    attributes = Attributes(protected=_protection_path(path).exists())
+    attributes = Attributes(protected=False)
     with contextlib.suppress(OSError):
         attributes["notes"] = _start_of(_notes_path(path))
-    with contextlib.suppress(OSError, msgspec.MsgspecError):
+    with _if_present(attributes):
+        _protection_path(path).stat()
+        attributes["protected"] = True
+    with _if_present(attributes):
         attributes["verification"] = msgspec.json.decode(
             _start_of(_verification_path(path)), type=Verification
         )
+    with _if_present(attributes):
+        attributes["made"] = _record_in(_start_of(record_path(path)))
     with contextlib.suppress(OSError):
         attributes["identity"] = identities.token_in(_start_of(identity_path(path)))
     if fault := _cut_off(path, stat.st_size):
         at = max(int(stat.st_ctime), attributes["verification"].time if "verification" in attributes else 0)
         attributes["verification"] = Verification(state="failed", time=at, text=fault, damaged="")
     return attributes
+
+
+@contextlib.contextmanager
+def _if_present(attributes: Attributes) -> Iterator[None]:
+    """A file that exists, but can't be read, may say that the backup must stay."""
+    try:
+        yield
+    except (OSError, ValueError, msgspec.MsgspecError) as error:
+        if not (isinstance(error, OSError) and error.errno in (errno.ENOENT, errno.ENAMETOOLONG)):
+            attributes["unreadable"] = "record"
+
+
+def record_path(path: Path) -> Path:
+    """Returns the file that has a backup's record. It is named and hidden like the file with its size."""
+    return path.with_name(f"{path.name.partition('.')[0]}.record.notes")
+
+
+def record_text(made: Made) -> str:
+    """**A stored format:** a checksum, and the record as JSON."""
+    data = msgspec.json.encode(made)
+    return f"{zlib.crc32(data):08x} {data.decode()}\n"
+
+
+def _record_in(text: str) -> Made:
+    checksum, _, data = text.strip().partition(" ")
+    if int(checksum, 16) != zlib.crc32(data.encode()):
+        raise ValueError("the record does not match its checksum")
+    return msgspec.json.decode(data, type=Made)
 
 
 def _cut_off(path: Path, size: int) -> str:
@@ -103,7 +141,7 @@ def write_verification(path: Path, volume: VolumeId, verification: Verification)
 
 
 def remove_sidecars(path: Path, volume: VolumeId) -> None:
-    """Remove a backup's notes, test result, identity and log. Call this before removing the backup itself.
+    """Remove a backup's notes, test result, records and log. Call this before removing the backup itself.
 
     Raises ``StorageError`` if the backup is protected.
     """
@@ -117,6 +155,7 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
     size_path(path).unlink(missing_ok=True)
     if format := next((each for each in (".vma", ".tar") if each in path.name), ""):
         identity_path(path).unlink(missing_ok=True)
+        record_path(path).unlink(missing_ok=True)
         path.with_name(f"{path.name.partition(format)[0]}.log").unlink(missing_ok=True)
 
 

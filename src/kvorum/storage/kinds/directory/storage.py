@@ -478,11 +478,15 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         archive = _ARCHIVE.search(path.name)
         format = archive[1] if archive else path.suffix.lstrip(".").lower() or "raw"
         volumes = self._volume(path, name, "backup", format, owner)
-        if parsed:
+        if not parsed:
+            return volumes
+        if not volumes and _fails_to_stat(path):
+            volid = f"{self.id}:{name}"
             volumes = [
-                msgspec.structs.replace(volume, ctime=int(parsed[2].timestamp())) for volume in volumes
+                Volume(volid=volid, content="backup", format=format, size=0, vmid=owner, unreadable="place")
             ]
-        return volumes
+        named = int(parsed[2].timestamp())
+        return [msgspec.structs.replace(v, ctime=v.made.time if v.made else named) for v in volumes]
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
         """Returns the paths of the disk images of guest ``vmid``, or of all guests if it is ``None``."""
@@ -523,6 +527,15 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
                 **attributes.read(path, content, stat),
             )
         ]
+
+
+def _fails_to_stat(path: Path) -> bool:
+    """Returns whether a folder has an entry about which it can tell nothing, as after a disk's error."""
+    try:
+        path.stat()
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return False
 
 
 def _mount_point(entry: StorageEntry) -> Path | None:

@@ -1,8 +1,8 @@
 """Interprets the snapshots that a Proxmox Backup Server lists. Does no I/O.
 
 The list has a snapshot's file names and the first line of its notes, and nothing else that a client can set.
-So Kvorum keeps its ``Label`` in the name of a file, and the result of a test at the start of the notes.
-**Both are stored formats.**
+So Kvorum keeps its ``Label`` and the backup's record in the names of files, and the result of a test at the
+start of the notes. **These are stored formats.**
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import msgspec
 from kvorum.storage import identities
 from kvorum.storage.kinds.pbs.keys import Trust
 from kvorum.storage.kinds.pbs.server import Server
-from kvorum.storage.model import Verification, Volume
+from kvorum.storage.model import Made, Verification, Volume
 
 MANIFEST = "index.json.blob"
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
@@ -26,6 +26,8 @@ _LAST_TIME = 253_402_214_400
 """The last day of the year 9999."""
 _NAME = re.compile(r"backup/(vm|ct)/([1-9]\d{0,8})/(\S+)", re.ASCII)
 _LABEL = re.compile(r"kvorum-(\d{1,9})-([0-9a-f]{16})(?:-([0-9a-f-]+))?\.blob", re.ASCII)
+_RECORD_PREFIX = "kvorum-made-"
+_RECORD = re.compile(rf"{_RECORD_PREFIX}(\d{{1,15}})-(\d{{1,15}})-(\d{{1,15}})-([0-9a-f]*)\.blob", re.ASCII)
 _RESULT = re.compile(r"\[test (ok|failed) (\S{20})\] ?")
 _TASK_START = re.compile(r"UPID:(?:[^:]+:){4}([0-9A-Fa-f]{8}):")
 """The start time in a task id. It follows the node, the process's id and start, and the task's number."""
@@ -94,6 +96,11 @@ def label_in(files: Iterable[str]) -> Label | None:
     return Label(int(match[1]), match[2], match[3] or "") if match else None
 
 
+def record_file(made: Made) -> str:
+    """Returns the name of the file with a backup's record. The name has what retention must know."""
+    return f"{_RECORD_PREFIX}{made.order}-{made.time}-{made.rescue}-{made.owner}.blob"
+
+
 class _File(msgspec.Struct, frozen=True, rename="kebab"):
     filename: str
     crypt_mode: str | None = None
@@ -135,6 +142,13 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
         return label_in(self.file_names)
 
     @property
+    def made(self) -> Made | None:
+        """The backup's record, as far as ``record_file`` has it."""
+        if (match := next(filter(None, map(_RECORD.fullmatch, self.file_names)), None)) is None:
+            return None
+        return Made(order=int(match[1]), time=int(match[2]), rescue=int(match[3]), owner=match[4])
+
+    @property
     def result(self) -> Verification | None:
         """The result of the last restore test, unless the server's own verification has found damage."""
         if self.verification is not None and self.verification.state == "failed":
@@ -154,12 +168,15 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
 
         A backup without a label is from Proxmox VE, so it is never of a VM that Kvorum has created.
         """
-        name, label = self.name, self.label
+        name, label, made = self.name, self.label, self.made
+        has_record = any(file.startswith(_RECORD_PREFIX) for file in self.file_names)
         assert name is not None
         is_encrypted = any(isinstance(file, _File) and file.crypt_mode == "encrypt" for file in self.files)
         return Volume(
             volid=f"{storage}:{name}", content="backup", format=f"pbs-{name.type}", size=self.size or 0,
-            vmid=name.vmid, ctime=name.time, notes=split_notes(self.comment or "")[0] or None,
+            vmid=name.vmid, ctime=made.time if made else name.time,
+            notes=split_notes(self.comment or "")[0] or None,
+            made=made, unreadable="record" if has_record and made is None else None,
             protected=self.protected, verification=self.result,
             encrypted=(self.fingerprint or "1") if is_encrypted else None,
             identity=(label.identity or None) if label else identities.ORIGINAL,

@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from kvorum.storage import prune
-from kvorum.storage.model import Verification
+from kvorum.storage.model import Made, Verification
 
 _DATA_PREFIX, _RECORD_PREFIX = "kvorum-data=", "kvorum-record="
 _PART = "-part-"
@@ -68,6 +68,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The identity of the backup's VM (``storage.identities``)."""
     suspects: tuple[str, ...] | None = None
     """``Verification.damaged`` of removed backups, with which this one may share its data."""
+    made: Made | None = None
 
     @property
     def tag(self) -> str:

@@ -396,11 +396,12 @@ class ResticStorage(BackupStorage[Snapshot]):
             size=state.size or 0,
             used=state.added or 0,
             vmid=backup.vmid,
-            ctime=int(backup.snapshot.time.timestamp()),
+            ctime=state.made.time if state.made else int(backup.snapshot.time.timestamp()),
             notes=state.notes or None,
             protected=bool(state.protected),
             verification=state.verification,
             identity=state.identity,
+            made=state.made,
         )
 
     async def _backup(self, volume: VolumeId) -> Backup:

@@ -1,9 +1,9 @@
-"""Finds the jobs whose retention removes backups that another job keeps. Does no I/O."""
+"""Says which retention a job applies on each of its storages. Does no I/O."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from kvorum.core.sections import Section
@@ -17,7 +17,7 @@ class Keeper(NamedTuple):
     id: str
     vmids: Collection[int]
     first: str
-    """The storage on which it prunes all its guests' backups. Elsewhere it prunes the copies from there."""
+    """The storage to which it writes first."""
     rules: Mapping[str, Mapping[str, int]]
     """Its rules on each of its storages. Without rules, it keeps all."""
 
@@ -45,25 +45,3 @@ def _counts(text: str) -> dict[str, int]:
     with contextlib.suppress(ValueError):  # such a job does not run
         return {rule: count for rule, count in prune.parse(text).items() if count and rule != "keep-all"}
     return {}
-
-
-def warnings(job: Keeper, others: Iterable[Keeper]) -> Iterator[str]:
-    """Yields a sentence for each storage on which ``job`` and another one remove each other's backups."""
-    for other in others:
-        if not (common := sorted({*job.vmids} & {*other.vmids})):
-            continue
-        guests = ", ".join(map(str, common[:5])) + " and more" * (len(common) > 5)
-        for storage in sorted(job.rules.keys() & other.rules.keys()):
-            for pruning, losing in ((job, other), (other, job)):
-                if _removes(pruning, losing, storage):
-                    yield (
-                        f"job '{pruning.id}' will remove backups that job '{losing.id}' keeps on storage "
-                        f"'{storage}' (guests {guests}); give both the same retention, or different storages"
-                    )
-
-
-def _removes(pruning: Keeper, losing: Keeper, storage: str) -> bool:
-    rules, wanted = pruning.rules[storage], losing.rules[storage]
-    if not rules or pruning.first not in (storage, losing.first):
-        return False
-    return not wanted or any(rules.get(rule, 0) < count for rule, count in wanted.items())

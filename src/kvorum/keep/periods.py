@@ -1,0 +1,67 @@
+"""Applies rules such as ``keep-last=3,keep-daily=7`` to things in a known order. Their dates only group them.
+
+``keep-last=3`` keeps the three newest. ``keep-daily=7`` keeps the newest of each day, for the last seven days
+that have one. The rules for hours, weeks, months and years work the same way.
+
+The rules apply in the order of ``PERIODS``, and each rule skips the periods that earlier rules have covered.
+For example, if ``keep-last`` has kept a backup from today, ``keep-daily=7`` keeps backups from seven earlier
+days.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
+    "keep-hourly": lambda at: (at.year, at.month, at.day, at.hour),
+    "keep-daily": lambda at: (at.year, at.month, at.day),
+    "keep-weekly": lambda at: tuple(at.isocalendar()[:2]),
+    "keep-monthly": lambda at: (at.year, at.month),
+    "keep-yearly": lambda at: (at.year,),
+}
+_BACK = datetime.timedelta(minutes=10)
+_LEAP = datetime.timedelta(days=40)
+"""A shorter gap can't be told from runs that were missed, or that a monthly rule has thinned out."""
+_MAX_JUMPS = 4
+"""Each jump keeps more, so a clock that jumps at every boot must not count each time."""
+
+
+def jumps_in(times: Sequence[datetime.datetime]) -> list[int]:
+    """Returns the indexes after which the clock has jumped. ``times`` is in the order, the newest first."""
+    gaps = {index: times[index - 1] - times[index] for index in range(1, len(times))}
+    # Thinning leaves gaps that grow with age. So a leap is far longer than the gap before it, or was undone.
+    found: list[int] = []
+    for index, gap in gaps.items():
+        follows_setback = any(gaps[each] < -_BACK for each in found[-1:])
+        if gap < -_BACK or (gap > _LEAP and (follows_setback or gap > 2 * gaps.get(index + 1, gap))):
+            found.append(index)
+    return found[:_MAX_JUMPS]
+
+
+def indexes_to_keep(
+    times: Sequence[datetime.datetime], rules: Mapping[str, int], jumps: Collection[int] = ()
+) -> set[int]:
+    """Returns the indexes of the things to keep. ``times`` has their dates, the newest thing first.
+
+    The period that ends with one of the ``jumps`` counts for no rule. A period that the clock has passed
+    twice counts as two.
+    """
+    counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
+    if not counts:
+        return set(range(len(times)))
+    setbacks = [index for index in jumps if times[index] > times[index - 1]]
+    passes = [sum(index >= setback for setback in setbacks) for index in range(len(times))]
+    kept = set(range(min(counts.get("keep-last", 0), len(times))))
+    for name, period_of in PERIODS.items():
+        covered = {(passes[index], period_of(times[index])) for index in kept}
+        remaining = counts.get(name, 0)
+        for index, at in enumerate(times) if remaining else ():
+            if (period := (passes[index], period_of(at))) in covered:
+                continue
+            remaining -= index not in jumps
+            if remaining < 0:
+                break
+            covered.add(period)
+            kept.add(index)
+    return kept
