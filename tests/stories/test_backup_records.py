@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
+from urllib.parse import quote
 
 import pytest
-from three_nodes import ThreeNodes
+from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import overdue
+from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
-from kvorum.store import edit_files
+from kvorum.protection import unpruned
+from kvorum.storage import Storages, backup_news, pins
+from kvorum.store import edit_files, rescue_marker
 from kvorum.upgrade import backup_heirs
 
 DAY = 86_400
@@ -43,6 +50,16 @@ class Backups:
     async def rows(self, node: str = "n1") -> dict[str, Any]:
         rows = await self.nodes.call("GET", f"/nodes/{node}/storage/local/content", {"content": "backup"})
         return {row.get("notes", "unmarked"): row for row in rows}
+
+    async def pin(self, notes: str, node: str, value: int) -> None:
+        volume = quote((await self.rows(node))[notes]["volid"], safe="")
+        await self.nodes.call("PUT", f"/nodes/{node}/storage/local/content/{volume}", {"protected": value})
+
+    async def problems(self) -> dict[str, int]:
+        """Returns how many backups each of n1's problems names."""
+        listed = {"local": await self.nodes["n1"].service(Storages).content("local", None, ("backup",))}
+        found = unpruned.find_problems(self.nodes["n1"].store, listed, time.time())
+        return {each.code: each.message.count("local:backup/") for each in found}
 
     def folder(self, node: str = "n1") -> Path:
         return self.nodes[node].paths.state / "vz/dump"
@@ -81,6 +98,7 @@ async def test_a_job_prunes_neither_anothers_backups_nor_those_of_a_removed_job(
     await backups.run("another daily", "daily")
     await backups.run("by hand again")
     assert {*await backups.rows()} == {"by hand again", "monthly", "daily 2", "another daily"}
+    assert await backups.problems() == {"backups-without-job": 1}
 
 
 async def test_the_order_outlasts_a_wrong_clock_another_zone_and_a_name_that_is_taken(
@@ -89,6 +107,7 @@ async def test_the_order_outlasts_a_wrong_clock_another_zone_and_a_name_that_is_
     zone("UTC0")
     backups.now += 365 * DAY
     await backups.run("ahead", keep=2, **{"second-node": "n2"})
+    assert await backups.problems() == {"backup-from-future": 1}
     backups.now -= 365 * DAY
     await backups.run("first", keep=2, **{"second-node": "n2"})
     first = int(backups.now)
@@ -120,11 +139,14 @@ async def test_backups_without_a_record_pass_only_to_a_job_that_has_pruned_them(
     await backups.run("old 1", "old")
     assert not list(backup_heirs.changes(store)), "that job has only run with this release"
 
+    assert await backups.problems() == {"backups-without-job": 1}
+
     run = {"good": 5.0, "storage": "local"}
     await store.write(overdue.FILE, json.dumps({"100": {**run, "jobs": {"old": run, "new": run}}}))
     for change in backup_heirs.changes(store):
         await edit_files(store, change, who="root@pam")
     assert not list(backup_heirs.changes(store))
+    assert await backups.problems() == {}
     await backups.run("new", "new")
     await backups.run("by hand")
     assert {*await backups.rows()} == {"unmarked", "old 1", "new", "by hand"}
@@ -142,3 +164,67 @@ async def test_a_backup_whose_record_has_a_flipped_bit_stays(backups: Backups) -
     )
     rows = await backups.rows()
     assert (rows["damaged"]["unreadable"], len(rows)) == ("record", 2)
+
+    async with asyncio.timeout(60):
+        while "backup-unreadable" not in str(await backups.nodes.call("GET", "/cluster/problems")):
+            await asyncio.sleep(0.1)
+
+
+async def test_a_place_with_an_entry_that_it_cannot_list_loses_nothing(backups: Backups) -> None:
+    await backups.run("old")
+    loop = backups.folder() / "vzdump-qemu-100-2020_01_01-00_00_00.vma"
+    loop.symlink_to(loop.name)
+    await backups.run("new")
+    assert {*await backups.rows()} == {"old", "new", "unmarked"}
+    assert await backups.problems() == {"backup-unreadable": 1}
+
+
+async def test_pins_and_failed_tests_reach_a_place_that_was_off(backups: Backups) -> None:
+    nodes, second = backups.nodes, {"second-node": "n2"}
+    for notes in ("pinned", "sound", "failed"):
+        await backups.run(notes, keep=3, **second)
+    await nodes["n2"].kill()
+    await backups.pin("pinned", "n1", 1)
+    nodes.patch.setattr(RestoreTests, "_check_memory", lambda *_: None)
+    nodes.patch.setattr(RestoreTests, "_boot", AsyncMock(side_effect=BackupError("it does not boot")))
+    with pytest.raises(TaskFailed, match="does not boot"):
+        volume = (await backups.rows())["failed"]["volid"]
+        await nodes.run("POST", "/kvorum/nodes/n1/restore-test", {"volume": volume})
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n3"})
+    await nodes["n2"].boot()
+    await until(lambda: "local/n2" not in backup_news.decode(nodes.store.read(backup_news.FILE)))
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n2"})
+    await nodes["n1"].kill()
+    await nodes.store.write(pins.FILE, "{}")  # only what lies on n2 counts now
+
+    await backups.run("new", keep=2)
+    rows = await backups.rows("n2")
+    assert {*rows} == {"pinned", "sound", "failed", "new"}
+    assert rows["failed"]["verification"]["text"] == "tested in another place: it does not boot"
+
+    await backups.pin("pinned", "n2", 0)
+    await nodes["n1"].boot()
+    await until(lambda: not list(backups.folder("n1").glob("*.protected")))
+
+
+async def test_a_pin_that_only_a_removed_node_had_passes_to_the_other_place(backups: Backups) -> None:
+    nodes = backups.nodes
+    await backups.run("pinned", **{"second-node": "n2"})
+    key = pins.key_of((await backups.rows())["pinned"]["volid"])
+    await nodes.store.write(pins.FILE, pins.without_node(json.dumps({"local/n9": [key]}), "n9"))
+    await backups.run("new", **{"second-node": "n2"})
+    await until(lambda: all(list(backups.folder(node).glob("*.protected")) for node in ("n1", "n2")))
+    assert {*await backups.rows("n2")} == {"pinned", "new"}
+
+
+async def test_backups_from_before_a_rescue_stay_until_the_absent_node_is_back(backups: Backups) -> None:
+    nodes = backups.nodes
+    await backups.run("before")
+    await nodes["n2"].kill()
+    await edit_files(nodes.store, lambda edit: rescue_marker.note(edit, ["n2"], time.time()), who="root@pam")
+    for notes in ("after", "newest"):
+        await backups.run(notes)
+    assert {*await backups.rows()} == {"before", "newest"}
+    await nodes["n2"].boot()
+    await backups.run("back")
+    assert {*await backups.rows()} == {"back"}

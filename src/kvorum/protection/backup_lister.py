@@ -24,10 +24,12 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
-from kvorum.core.reconciler import Reconciler, running
-from kvorum.protection import backup_lists
+from kvorum.core.problems import Problem
+from kvorum.core.reconciler import Reconciler, Signal, running
+from kvorum.protection import backup_lists, unpruned
 from kvorum.protection.backup_lists import KEYS, BackupList, Entry
-from kvorum.storage import StorageEntry, Storages, identities, pins, statistics
+from kvorum.storage import StorageEntry, Storages, Volume, backup_news, identities, pins, statistics
+from kvorum.storage.backup_news import News
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.host.probe import Probe
 from kvorum.storage.kind import StorageKind
@@ -62,8 +64,8 @@ class _Watch:
         self.devices = Probe(f"devices of storage '{entry.id}'", self._beside)
         self.neighbours: list[StorageKind] = []
         """The other storages for disks. ``devices`` compares them with this one."""
-        self.pinned: dict[str, bool] = {}
-        """Whether each backup in the last listing is protected, by volume id."""
+        self.volumes: list[Volume] = []
+        """The backups in the last listing."""
         self.disks: dict[str, tuple[str, ...]] = {}
         """The disks of the newest backups, by volume id."""
         self.unreadable_until: dict[str, float] = {}
@@ -72,12 +74,14 @@ class _Watch:
         self.result: BackupList | None = None
         self.changes: object = None
         """The changes that the last listing has seen."""
+        self.owed: Mapping[str, News] = {}
+        """The news for the storage, when the lister last looked."""
         self.task: asyncio.Task[None] | None = None
         self.rests_until = self.due_at = 0.0
 
     def _list(self) -> _Listed:
         volumes = self._kind.list_blocking(None, ("backup",))
-        self.pinned = {each.volid: bool(each.protected) for each in volumes}
+        self.volumes = volumes
         ids = {(v.vmid, backup_lists.owner_of(v.identity), v.ctime): v.volid for v in volumes}
         return [(each, ids[each.vmid, each.owner, each.time]) for each in backup_lists.entries_of(volumes)]
 
@@ -119,11 +123,14 @@ class BackupLister:
         self._store, self._storages, self._on_change = store, storages, on_change
         self._watches: dict[str, _Watch] = {}
         self._made = Memo(_backups_made)
+        self._news = Memo(backup_news.decode)
+        self.listed = Signal()
+        """Tells that ``problems`` may have changed."""
         self._values = Memo(backup_lists.encode)
         self._sent: dict[str, bytes] = {}
         changes = [
             storages.volumes.backups_changed.watch,
-            store.on_files(overdue.FILE, "storage.cfg"),
+            store.on_files(overdue.FILE, backup_news.FILE, "storage.cfg"),
             store.watch_membership,
             *map(store.on_published, (statistics.KEY, KEYS[0], CHANGES_KEY)),
         ]
@@ -154,6 +161,7 @@ class BackupLister:
     def _start_listings(self) -> None:
         wanted, now = self._own_storages(), clock.now()
         for id in [id for id, watch in self._watches.items() if wanted.get(id) != watch.entry]:
+            self.listed.notify()
             if (task := self._watches.pop(id).task) is not None:
                 task.cancel()
         for id, entry in wanted.items():
@@ -162,7 +170,8 @@ class BackupLister:
                     self._watches[id] = _Watch(self._storages, entry)
             if (watch := self._watches.get(id)) is None or watch.task is not None:
                 continue
-            if (changes := self._changes(entry)) != watch.changes:
+            changes = self._changes(entry)
+            if self._has_news(watch) or changes != watch.changes:
                 watch.due_at = watch.rests_until
             if now >= watch.due_at:
                 is_quiet = watch.changes in (None, changes)
@@ -195,9 +204,17 @@ class BackupLister:
             own = {key: at for key, at in own.items() if key[1] in ("", self._store.node)}
         return own, {node: at for node, at in by_node.items() if at}
 
+    def _has_news(self, watch: _Watch) -> bool:
+        """Returns whether a place is owed something new about one of its guests. Other news can wait."""
+        owed, seen = self._owed(watch.entry), watch.owed
+        watch.owed = owed
+        vmids = {key.split("-")[1] for key in owed if owed[key] != seen.get(key) and "-" in key}
+        return bool(vmids) and any(str(each.vmid) in vmids for each in watch.volumes)
+
     async def _list(self, watch: _Watch, is_quiet: bool) -> None:
         began, started = time.time(), clock.now()
         is_late = watch.probe.is_running
+        owed, had_backups = self._owed(watch.entry), bool(watch.volumes)
         result = await watch.probe.ask(DEADLINE_S)
         ended = clock.now()
         if result.error:
@@ -208,6 +225,9 @@ class BackupLister:
             beside = await self._beside(watch) if listed else ()
             watch.result = BackupList(watch.entry.id, began, watch.entries(listed), beside)
             await self._note_pins(watch)
+            await self._apply_news(watch, owed)
+            if had_backups or watch.volumes:
+                self.listed.notify()
             if is_quiet and await self._read_disks(watch, listed):
                 watch.result = replace(watch.result, entries=watch.entries(listed))
         watch.rests_until = ended + min(REST * (ended - started), _MAX_REST_S)
@@ -219,7 +239,39 @@ class BackupLister:
     async def _note_pins(self, watch: _Watch) -> None:
         if self._changes(watch.entry) == watch.changes:  # otherwise the listing may lack a new pin
             with contextlib.suppress(KvorumError):  # the next listing tries again
-                await pins.note_all(self._store, watch.entry, watch.pinned)
+                pinned = {each.volid: bool(each.protected) for each in watch.volumes}
+                await pins.note_all(self._store, watch.entry, pinned)
+
+    async def _apply_news(self, watch: _Watch, owed: Mapping[str, News]) -> None:
+        """Write the other places' pins and test results beside the listed backups."""
+        passed = dict.fromkeys(pins.of_removed_nodes(self._store), News(is_pinned=True))
+        if not (owed or passed):
+            return
+        done = dict(owed)
+        for volume in watch.volumes:
+            key = pins.key_of(volume.volid)
+            # A user may have changed the pin here since the listing began.
+            if key in owed and self._owed(watch.entry).get(key) != owed[key]:
+                continue
+            try:
+                if news := owed.get(key) or passed.get(key):
+                    self._storages.volumes.check_unfrozen(VolumeId.parse(volume.volid), "changed")
+                    async with asyncio.timeout(DEADLINE_S):
+                        if await backup_news.apply(self._storages.get(watch.entry.id), volume, news):
+                            self._storages.volumes.note_changed_backups(watch.entry.id)
+            except (KvorumError, TimeoutError):
+                done.pop(key, None)  # the next listing tries again
+        with contextlib.suppress(KvorumError):
+            await backup_news.settle(self._store, watch.entry, done)
+
+    def _owed(self, entry: StorageEntry) -> Mapping[str, News]:
+        by_place = self._news.of(self._store.read(backup_news.FILE))
+        return by_place.get(pins.place_of(entry, self._store.node), {})
+
+    async def problems(self) -> list[Problem]:
+        """Returns the problems that the last listings show."""
+        listed = {id: watch.volumes for id, watch in self._watches.items()}
+        return unpruned.find_problems(self._store, listed, time.time())
 
     async def _beside(self, watch: _Watch) -> tuple[str, ...]:
         own, neighbours = watch.entry, []

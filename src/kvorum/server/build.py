@@ -121,6 +121,7 @@ from kvorum.operations.volumes.unfinished import DepartureClaims, ReassignmentCl
 from kvorum.problems import notices as problem_notices
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
+from kvorum.protection import unpruned
 from kvorum.protection.backup_lister import BackupLister
 from kvorum.qemu.runtime import RunFiles
 from kvorum.qemu.tracking import tracker
@@ -203,6 +204,7 @@ def build(
     services.add(Leftovers, Leftovers(manager, storages, recovery, base.keepers))
     host = _host(base, manager, recovery)
     lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
+    services.checks.add(unpruned.CHECK, lister.problems, on=[lister.listed.watch, store.on_files("jobs.cfg")])
 
     parts = {
         "upgrade": upgrade.running(),

@@ -11,7 +11,7 @@ from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missin
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.storage import pins, postponed, prune
+from kvorum.storage import backup_news, pins, postponed, prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
@@ -103,6 +103,10 @@ def _remove_node(text: str, node: RemovedNode) -> str:
     return new
 
 
+def _rename_place(text: str, old: str, new: str) -> str:
+    return text.replace(f'/{old}"', f'/{new}"')
+
+
 FILES = (
     ClusterFile(
         FILE,
@@ -116,7 +120,12 @@ FILES = (
     *map(ClusterFile, (*PASSWORD_FILES, *keyring.FILES, OWN_CONF, CLUSTER_CONF, postponed.FILE)),
     ClusterFile(
         pins.FILE,
-        rename_node=lambda text, old, new: text.replace(f'/{old}"', f'/{new}"'),
+        rename_node=_rename_place,
         remove_node=lambda text, node: pins.without_node(text, node.name),
+    ),
+    ClusterFile(
+        backup_news.FILE,
+        rename_node=_rename_place,
+        remove_node=lambda text, node: backup_news.without_node(text, node.name),
     ),
 )

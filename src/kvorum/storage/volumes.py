@@ -83,13 +83,14 @@ class Volumes:
 
     async def save_verification(
         self, volume: VolumeId, text: str, *, failed: bool, damaged: str | None = None
-    ) -> None:
+    ) -> Verification:
         """Record that a backup has passed its test, or has proved bad. Raises ``KvorumError``."""
         self.check_unfrozen(volume, "changed")
         state: Literal["ok", "failed"] = "failed" if failed else "ok"
         result = Verification(state=state, time=int(time.time()), text=text, damaged=damaged)
         await Backups.of(self._storage(volume.storage)).save_verification(volume, result)
         self.note_changed_backups(volume.storage)
+        return result
 
     # Opening
 

@@ -38,6 +38,7 @@ class Code(StrEnum):
     CREATED = "created"
     FORMER_STORAGES = "former-storages"
     READ_FROM = "read-from"
+    FAILED_TEST = "failed-test"
     LEFT_OUT = "left-out"
     DETACHED = "detached"
     UNCHANGED = "unchanged"
@@ -72,6 +73,7 @@ _SENTENCES = {
     Code.CREATED: "It is created again on {names}.",
     Code.FORMER_STORAGES: "Its disks go to the storages that they had then, unless you add --storage.",
     Code.READ_FROM: "It is restored from {names}; --place chooses another of the backup's places.",
+    Code.FAILED_TEST: "This backup has failed its test on {names}, so it may not work.",
     Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
     Code.DETACHED: "The disk that is {names} now stays as an unused disk.",
     Code.UNCHANGED: "The data of {names} stays as it is now.",
@@ -317,6 +319,10 @@ def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Sai
     effects += _naming(Code.LEFT_OUT, target.entry.detaches or ()) + _dropped_changes(facts.config)
     if len(target.places) > 1:
         effects.append(effect(Code.READ_FROM, [target.places[0].name]))
+    if (result := target.places[0].verification) is None or result.state == "failed":
+        places = target.entry.places
+        failed = [each.name for each in places if each.verification and each.verification.state == "failed"]
+        effects += _naming(Code.FAILED_TEST, failed)
     return loses, effects
 
 

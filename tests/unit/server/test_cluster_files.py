@@ -37,6 +37,7 @@ EXAMPLES = {
     "acknowledged-problems.json": '{"a:1":{"user":"u","time":1,"entries":[{"severity":"error","vmid":100},'
     '{"severity":"error","node":"n2","about":"n1"}]}}',
     "backup-state.json": '{"100":{"since":1,"good":2},"200":{"since":1,"good":2}}',
+    "backup-news.json": '{"local/n1":{"qemu-300-20260301-020000":{"is_pinned":true}}}',
     "backup-pins.json": '{"local/n1":["qemu-300-20260301-020000"]}',
     "replication.cfg": f"{NOTE}local: 100-0\n\tsource n1\n\ttarget n2\n\n"
     "local: 200-0\n\tsource n2\n\ttarget n1\n",

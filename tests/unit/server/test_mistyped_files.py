@@ -124,7 +124,7 @@ ha/manager_status job-runs.json link-change.json notification-state.json pve-roo
 mapping/removed removed-nodes.json renamed-nodes.json replicated/{vmid} verified/{vmid} sessions.json
 absences/{node} ha/rescued/{vmid}
 paused-after-restore replaced-disks/{vmid} waivers/{vmid} backup-pins.json backup-removals.json
-backup-owners.json
+backup-owners.json backup-news.json
 """
 """The store itself checks corosync.conf, and SSH and Ceph their own files. Only Kvorum writes the others."""
 OPEN_VALUES = frozenset(

@@ -88,6 +88,7 @@ def test_a_twin_that_has_failed_its_test_is_named_and_not_restored() -> None:
     listed = timeline(backups=[backup("n1", verification=failed, notes="a\n\x1bb"), backup("n2")])
     assert listing(listed, Presentation()).endswith("a  b; TEST FAILED on n1/local")
     assert "restored from n2/local" in way_back(listed, Wishes(BACKUP))
+    assert "has failed its test on n1/local" in way_back(listed, Wishes(BACKUP))
 
 
 @pytest.mark.parametrize(

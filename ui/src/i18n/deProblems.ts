@@ -283,6 +283,12 @@ export const deProblems: Shape<typeof enProblems> = {
     "cluster-update-unreadable":
       "Die Datei /etc/pve/cluster-update.json ist beschädigt oder stammt von einer neueren Version.|Verwenden Sie einen Knoten mit der neuesten Version von Kvorum, oder löschen Sie die Datei.",
     "node-returning": "Knoten {node} ist zurück und holt auf.|Das erledigt sich von selbst.",
+    "backup-from-future":
+      "Knoten {node} hat Sicherungen mit einem Datum in der Zukunft: {name}.|Prüfen Sie Uhren und Zeitzonen der Knoten. Stimmen sie jetzt, können Sie diese Sicherungen behalten oder löschen.",
+    "backup-unreadable":
+      "Knoten {node} kann nicht alle Angaben zu diesen Sicherungen lesen; sie werden deshalb nicht ausgedünnt: {name}.|Prüfen Sie Disk oder Server des Storages. Testen oder löschen Sie dann diese Sicherungen.",
+    "backups-without-job":
+      "Kein Job dünnt diese Sicherungen auf Knoten {node} aus: {name}.|Löschen Sie sie, sobald Sie sie nicht mehr brauchen, oder heften Sie sie an.",
     "backup-catching-up": "Knoten {awaits} erhält die verpassten Backups.|Das erledigt sich von selbst.",
     "replica-catching-up":
       "Das Replikat von {guest} auf {target} holt auf, {percent} %.|Das erledigt sich von selbst.",

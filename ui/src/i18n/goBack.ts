@@ -21,6 +21,7 @@ const enSentences: Sentences = {
   created: (node) => `It is created again on ${node}.`,
   "former-storages": () => "Its disks go to the storages that they had then.",
   "read-from": (place) => `It is restored from ${place}.`,
+  "failed-test": (places) => `This backup has failed its test on ${places}, so it may not work.`,
   "left-out": (keys) => `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
   detached: (keys) => `The disk that is ${keys} now stays as an unused disk.`,
   unchanged: (keys) => `The data of ${keys} stays as it is now.`,
@@ -84,6 +85,8 @@ const de: typeof en = {
     created: (node) => `Der Gast wird auf ${node} neu angelegt.`,
     "former-storages": () => "Die Disks kommen auf die Storages, auf denen sie damals lagen.",
     "read-from": (place) => `Die Sicherung wird von ${place} gelesen.`,
+    "failed-test": (places) =>
+      `Diese Sicherung hat ihren Test auf ${places} nicht bestanden und funktioniert vielleicht nicht.`,
     "left-out": (keys) =>
       `Sicherungen lassen ${keys} aus. Diese Daten bleiben, müssen aber vielleicht neu angeschlossen werden.`,
     detached: (keys) => `Die jetzige Disk ${keys} bleibt als unbenutzte Disk erhalten.`,

@@ -19,7 +19,7 @@ from kvorum.interface import Peers, TaskLog
 from kvorum.keep import backups
 from kvorum.keep.backups import Rules, Run, Side
 from kvorum.keep.permit import Permit, Thing
-from kvorum.storage import StorageError, Storages, Volume, pins, prune
+from kvorum.storage import StorageError, Storages, Volume, backup_news, pins, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.identities import ORIGINAL
 from kvorum.storage.model import RESTRICT_DELETION
@@ -40,8 +40,11 @@ class Pruner:
         self._lister = Lister(store, storages, peers)
 
     def copies(self, place: Place, volumes: Iterable[Volume]) -> list[Copy]:
-        """Returns the copies among a place's volumes, with the pins of all places."""
-        return copies_of(place, volumes, pins.pinned(self._store, self._storages.config().entries))
+        """Returns the copies among a place's volumes, with the pins and test results of all places."""
+        config = self._storages.config()
+        owed = backup_news.owed_to(self._store, config.get(place.storage), place.node)
+        pinned = pins.pinned(self._store, config.entries) | {key for key in owed if owed[key].is_pinned}
+        return copies_of(place, backup_news.overlaid(volumes, owed), pinned)
 
     def is_being_read(self, copy: Copy) -> bool:
         """Returns whether a copy must stay for now."""

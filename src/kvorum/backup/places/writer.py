@@ -57,7 +57,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.transport.file import EXPORT, ServedFile
 from kvorum.qemu.transport.remote import connect_nbd
 from kvorum.qemu.transport.serving import Endpoint
-from kvorum.storage import StorageKind, Volume, prune
+from kvorum.storage import StorageKind, Volume, backup_news, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.directory import attributes
 from kvorum.storage.kinds.pbs.storage import PbsStorage
@@ -159,8 +159,10 @@ class Writer:
             await target.complete(
                 point, packed, order.original.notes or "", order.original.identity or "", log
             )
-            if (found := order.original.verification) is not None and found.state == "failed":
-                await Backups.of(kind).save_verification(VolumeId.parse(target.volid), found)
+            if (found := order.original.verification) is not None:
+                await Backups.of(kind).save_verification(
+                    VolumeId.parse(target.volid), backup_news.taken_over(found)
+                )
         self._storages.volumes.note_changed_backups(kind.id)
         return packed
 

@@ -25,7 +25,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.creation import Creation, Plan
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
-from kvorum.storage import Storages
+from kvorum.storage import Storages, backup_news
 
 _NAME = "restore-test"
 
@@ -42,6 +42,7 @@ class RestoreTests:
         directory: Path,
         free_memory: Callable[[], int] = node_memory.available,
     ) -> None:
+        self._store = manager.store
         self._storages = storages
         self._restores = restores
         self._free_memory = free_memory
@@ -98,12 +99,19 @@ class RestoreTests:
                 failed, text = True, str(error)
                 damaged = error.piece if isinstance(error, DamagedSource) else None
             try:
-                await self._storages.volumes.save_verification(volume, text, failed=failed, damaged=damaged)
+                await self._save_result(volume, text, failed=failed, damaged=damaged)
             except KvorumError as error:
                 log.warn(f"can't save the result: {error}")
         if failed:
             raise BackupError(f"restore test of '{volume}' failed: {text}")
         log.line(task_lines.result(f"restore test passed: {text}"))
+
+    async def _save_result(self, volume: VolumeId, text: str, *, failed: bool, damaged: str | None) -> None:
+        result = await self._storages.volumes.save_verification(volume, text, failed=failed, damaged=damaged)
+        if damaged is None:  # damage concerns only this copy
+            config = self._storages.config()
+            news = backup_news.News(test=backup_news.taken_over(result))
+            await backup_news.tell(self._store, config.entries, config.get(volume.storage), str(volume), news)
 
     def _check_memory(self, config: GuestConfig) -> None:
         if reason := memory_shortage(config, self._free_memory()):

@@ -33,7 +33,8 @@ from kvorum.interface import (
 )
 from kvorum.keep import rules
 from kvorum.keep.permit import Thing
-from kvorum.storage import identities, names, pins, rights
+from kvorum.storage import backup_news, identities, names, rights
+from kvorum.storage.backup_news import News
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
@@ -231,7 +232,9 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
 
 @method("PUT", _VOLUME, permission=LoggedIn(), where=Where.NODE, protected=True)
 async def update(ctx: Context, p: AttributeParameters) -> None:
-    """Change the notes or the protection of a backup. Other volumes have neither."""
+    """Change the notes or the protection of a backup. Other volumes have neither.
+    The protection also changes in the backup's other places, as far as the caller may change it there.
+    """
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
     protected = p.protected
@@ -245,8 +248,15 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     await Backups.of(kind).annotate(volume, p.notes, protected)
     if protected is not None:
         storages.volumes.note_changed_backups(kind.id)
+        others = [each for each in storages.config().entries if protected or _may_unpin(ctx, each.id)]
         with contextlib.suppress(KvorumError):  # the next listing records the pin
-            await pins.note_one(ctx.store, kind.entry, str(volume), is_pinned=protected)
+            await backup_news.tell(ctx.store, others, kind.entry, str(volume), News(is_pinned=protected))
+
+
+def _may_unpin(ctx: Context, storage: str) -> bool:
+    privileges = ("Datastore.Allocate", "Datastore.AllocateSpace")
+    may_use = any(ctx.allowed(f"/storage/{storage}", each) for each in privileges)
+    return may_use and rights.may_delete(ctx, storage)
 
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)
