@@ -15,7 +15,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids, firewall, replaced_disks, windows_passwords
+from kvorum.guests import disk_ids, firewall, replaced_disks, snapshot_tree, windows_passwords
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import distinct_references
@@ -23,6 +23,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.windows_passwords import Passwords
+from kvorum.keep.permit import NOTHING, Permit
 from kvorum.storage import identities, names
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
@@ -310,14 +311,17 @@ class Registry:
         rewritten: Collection[str] = (),
         is_restored: bool = False,
         passwords: Passwords | None = None,
+        permit: Permit = NOTHING,
     ) -> None:
         """Replace the old configuration (``before``) with a new one (``after``).
 
         The old configuration must be one that this registry has read or written. Raises ``Conflict`` if that
         configuration or ``digest`` is out of date. For ``moved`` and ``rewritten``, see
-        ``disk_ids.following``. ``is_restored`` says that all disks come from a backup.
+        ``disk_ids.following``. ``is_restored`` says that all disks come from a backup. ``permit`` must
+        cover each snapshot that the guest loses.
         """
         file = self.file_of(before)
+        permit.check(*(snapshot_tree.states(before) - snapshot_tree.states(after)))
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
         ids = disk_ids.following(self.store, before, after, moved=moved, rewritten=rewritten)
         if is_restored:

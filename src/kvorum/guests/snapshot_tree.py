@@ -29,6 +29,7 @@ from kvorum.guests.config.pending import SECTION, Pending
 from kvorum.guests.config.reading import read
 from kvorum.guests.vm_config import Machine
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
+from kvorum.keep.permit import Thing
 from kvorum.storage.model import snapshot_name
 
 _HIBERNATION = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
@@ -213,6 +214,11 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
 def names_of(config: GuestConfig) -> list[str]:
     """Returns the names of a guest's snapshots, without reading their sections."""
     return [name for name in config.document.sections if name != SECTION and ":" not in name]
+
+
+def states(config: GuestConfig) -> set[Thing]:
+    """Returns a guest's snapshots, as a permit names them."""
+    return {Thing.of_state(config.vmid, name) for name in names_of(config)}
 
 
 def _read(config: GuestConfig, name: str) -> Snapshot:

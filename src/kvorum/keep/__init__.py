@@ -1,7 +1,7 @@
 """Decides every destruction of users' data. Does no I/O.
 
-A storage removes a volume, a snapshot or a backup, and overwrites a disk, only for a ``Permit``. Only this
-package makes one::
+A storage removes a volume, a snapshot or a backup, and overwrites a disk, only for a ``Permit``. A record
+drops a state only for one too. Only this package makes a permit::
 
     permit = rules.named([Thing.of_volume(volume)])    # the user has asked for exactly this
     await storages.volumes.remove(volume, permit)

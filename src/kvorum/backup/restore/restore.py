@@ -176,7 +176,9 @@ class Restores:
         async with off, keeping or contextlib.nullcontext(), self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
-            permit = rules.named(map(Thing.of_volume, old_volumes))
+            permit = rules.named(
+                [*map(Thing.of_volume, old_volumes), *(tree.states(existing) if existing else ())]
+            )
             async with (
                 self._storages.space.reserve(prepared.needs(old_volumes)) as room,
                 self._unfinished.operation(
@@ -203,7 +205,7 @@ class Restores:
                     await self._restore_live(prepared, before, after, room, rate_kib_s, who, log)
                 else:
                     await room.guard(self._extract(prepared, new_disks, rate_kib_s, log))
-                    await self._manager.gate.commit_new_disks(restoring, before, after)
+                    await self._manager.gate.commit_new_disks(restoring, before, after, permit)
             for key, disk in after.unused.items():
                 log.line(f"the VM keeps '{disk.file}' as {key}, because the backup lacks its present data")
             store = self._registry.store

@@ -216,7 +216,9 @@ class Creation:
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
         old_volumes = own_volumes(before) if before is not None else []
-        permit = rules.named(map(Thing.of_volume, old_volumes))
+        permit = rules.named(
+            [*map(Thing.of_volume, old_volumes), *(snapshot_tree.states(before) if before else ())]
+        )
         async with (
             self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
@@ -247,7 +249,7 @@ class Creation:
             after = config.edit({**further, **await more.create(record, log.line)})
             if plan.keeps_present:
                 after = snapshot_tree.with_snapshots_of(before, after)
-            await self._manager.gate.commit_new_disks(operation, before, after)
+            await self._manager.gate.commit_new_disks(operation, before, after, permit)
 
     async def _fill(
         self, fill: Fill, config: ContainerConfig, new: NewVolumes, log: TaskLog

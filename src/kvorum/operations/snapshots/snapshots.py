@@ -391,16 +391,14 @@ class Snapshots:
             volumes = sorted({*own_volumes(config)} - {*own_volumes(after)}, key=str)
         deleted_at = {**self._deleted_at, (config.vmid, snapshot.name): snapshot.taken_at}
         self._deleted_at = {key: at for key, at in deleted_at.items() if at >= int(time.time())}
-        permit = rules.recorded(
-            [*snapshots_of(snapshot.disks, snapshot.name), *map(Thing.of_volume, volumes)]
-        )
+        permit = rules.recorded([*_with_parts(config, snapshot), *map(Thing.of_volume, volumes)])
         async with self._unfinished.operation(
             config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, permit=permit, log=log
         ):
             await (await self._disks(config.vmid)).delete(
                 snapshot.disks, snapshot.name, permit, log, force=force
             )
-            await self._registry.replace(config, after, who="root@pam")
+            await self._registry.replace(config, after, who="root@pam", permit=permit)
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
@@ -433,10 +431,10 @@ class Snapshots:
                 config = self._registry.config(vmid)
                 match snapshot.step:
                     case Step.TAKE:
-                        permit = rules.scratch(snapshots_of(snapshot.disks, snapshot.name))
+                        permit = rules.scratch(_with_parts(config, snapshot))
                         await (await self._disks(vmid)).delete(snapshot.disks, snapshot.name, permit, log)
                         after = tree.without_incomplete(config, snapshot.name)
-                        await self._registry.replace(config, after, who="root@pam")
+                        await self._registry.replace(config, after, who="root@pam", permit=permit)
                         log.line(
                             f"snapshot '{snapshot.name}' of {config.label} was not completed, so it was "
                             "removed"
@@ -459,3 +457,7 @@ class Snapshots:
     def _closed(self, vmid: int) -> Disks:
         """Returns the disks for checks, and for work on a stopped guest."""
         return Disks(self._storages, vmid, None, self._registry.type_of(vmid))
+
+
+def _with_parts(config: GuestConfig, snapshot: Snapshot) -> list[Thing]:
+    return [Thing.of_state(config.vmid, snapshot.name), *snapshots_of(snapshot.disks, snapshot.name)]

@@ -311,7 +311,7 @@ async def expire(
             parts = rules.parts_of(permit, Thing.of_state(vmid, name), snapshots_of(snapshot.disks, name))
             await disks.delete(await _quick(storages, snapshot.disks), name, parts, log)
             config = registry.config(vmid)
-            await registry.replace(config, tree.deleted(config, name), who="root@pam")
+            await registry.replace(config, tree.deleted(config, name), who="root@pam", permit=permit)
             if name in expired:
                 log.line(
                     detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}")
