@@ -86,7 +86,6 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         {"schedule": form.get("replica-schedule", "*/5"), "mode": form.get("mode", "async")},
         prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", ""),
         is_incremental=form.get("incremental", "1") == "1",
-        prune_existing={"0": False, "1": True}.get(form.get("prune-existing", "")),
     )  # fmt: skip
     guests = [_guest(world, int(vmid), cluster, choices) for vmid in form["vms"].split(",")]
     return plan(guests, cluster, choices)

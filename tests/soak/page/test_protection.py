@@ -76,7 +76,7 @@ def test_a_large_qcow2_disk_keeps_fewer_replicas_unless_the_user_chooses(page: P
     assert server.world.replication[0]["prune-points"] == "keep-hourly=24"
 
 
-def test_many_guests_are_protected_after_a_question_about_their_backups(page: Page, server: Any) -> None:
+def test_many_guests_are_protected_without_a_question_about_their_backups(page: Page, server: Any) -> None:
     details(server).settings["scsi0"] = f"{LOCAL_DISK},replicate=0"
     old = {"volid": "local:backup/vzdump-qemu-101-2020_01_01-02_00_00.vma", "content": "backup", "size": 1}
     server.world.volumes.append(old | {"vmid": 101, "ctime": 1_577_844_000})
@@ -89,15 +89,12 @@ def test_many_guests_are_protected_after_a_question_about_their_backups(page: Pa
     expect(ha).to_contain_text("For 101 database.")
     expect(ha).to_contain_text("100 web: Replication leaves out these local disks: scsi0.")
     dialog.get_by_label("Incremental").uncheck()  # a new storage has no backups
-    expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_disabled()
-    dialog.get_by_label("1 existing backup").select_option("Keep for good")
     press(page, "Protect")
     expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
     expect(dialog.get_by_role("listitem")).to_have_text(["100 web", "101 database"])
     assert last_request(server)[2] == {
         "vms": "100,101",
         "incremental": "0",
-        "prune-existing": "0",
         "replica": "0",
     }
 

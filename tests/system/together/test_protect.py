@@ -196,7 +196,7 @@ async def test_many_guests_share_one_job_and_a_failure_spares_the_others(cluster
     assert {job["guest"]: job["target"] for job in jobs} == {100: "n2", 101: "n3", 200: "n1"}
 
 
-async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay(
+async def test_the_first_backup_belongs_to_the_job_and_other_backups_and_jobs_stay(
     three_nodes: ThreeNodes,
 ) -> None:
     nodes, only_backups = three_nodes, {"replica": 0, "ha": 0, "storage": "local", "incremental": 0}
@@ -210,16 +210,14 @@ async def test_existing_backups_are_pruned_only_with_consent_and_other_jobs_stay
     )
     (old,) = await nodes.call("GET", "/cluster/backup")
 
-    with pytest.raises(ParameterError) as refusal:
-        await nodes.call("POST", PATH, {"vms": "100,101,102", **only_backups})
-    assert "(1 of VM 100, 1 of VM 101)" in refusal.value.errors["prune-existing"]
-    assert await nodes.call("GET", "/cluster/backup") == [old]
-    await nodes.run("POST", PATH, {"vms": "100,102", "prune-existing": 0, **only_backups})
-    await nodes.run("POST", PATH, {"vms": 101, "prune-existing": 1, **only_backups})
-    assert [backup.get("protected") for backup in await backups(nodes, "local", "n3")] == [1]
-    assert not any(backup.get("protected") for backup in await backups(nodes, "local"))
+    await nodes.run("POST", PATH, {"vms": "100,102", **only_backups})
+    await nodes.run("POST", PATH, {"vms": 101, **only_backups})
     unchanged, new = await nodes.call("GET", "/cluster/backup")
     assert unchanged == old and new["vmid"] == "100,101"
+    rows = [*await backups(nodes, "local"), *await backups(nodes, "local", "n3")]
+    made = {(row["vmid"], row["made"].get("job", "")) for row in rows}
+    assert made == {(100, ""), (100, new["id"]), (101, ""), (101, new["id"]), (102, "old")}
+    assert not any(row.get("protected") for row in rows)
 
 
 @needs_mounts

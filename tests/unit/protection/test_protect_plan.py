@@ -185,8 +185,16 @@ def test_a_guest_with_a_job_is_backed_up_unless_the_last_run_has_left_a_backup(
     backup = Backup(node="n1", volid="nas:backup/a", vmid=100, ctime=int(NOW) - hours * 3600, protected=False)
     nightly = job("vmid 100;storage nas;schedule 02:00")
     result = planned(guest(backup_job=nightly, backup_failed=failed, surveyed=Surveyed(backups=[backup])))
-    assert (result.backup.state, result.at_risk) == (state, [])
+    assert result.backup.state == state
     assert "schedule" not in [step.kind for step in result.steps()]
+
+
+@pytest.mark.parametrize("has_older_nodes", [False, True])
+def test_existing_backups_are_pinned_only_while_an_older_node_could_prune_them(has_older_nodes: bool) -> None:
+    backup = Backup(node="n1", volid="nas:backup/a", vmid=100, ctime=1, protected=False)
+    cluster = replace(CLUSTER, has_older_nodes=has_older_nodes)
+    steps = planned(guest(surveyed=Surveyed(backups=[backup])), cluster).steps()
+    assert [step.volumes for step in steps if step.kind == "keep"] == [["nas:backup/a"]] * has_older_nodes
 
 
 @pytest.mark.parametrize(("failed", "state"), [(False, "done"), (True, "blocked")])

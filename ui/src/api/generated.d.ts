@@ -1919,7 +1919,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -1956,7 +1956,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -1993,7 +1993,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "unlisted" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -2014,13 +2014,6 @@ export interface Answers {
         };
         targets: Array<string>;
         storages: Array<string>;
-        at_risk: Array<{
-          node: string;
-          volid: string;
-          vmid: number;
-          ctime: number;
-          protected: 0 | 1;
-        }>;
         onboot?: {
           kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot";
           text: string;

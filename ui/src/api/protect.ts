@@ -13,7 +13,7 @@ export type Plan = Answer<typeof PATH>;
 export type Choices = Partial<
   Record<"replica" | "ha" | "backup" | "incremental", 0 | 1> &
     Record<"target" | "mode" | "replica-schedule" | "prune-points", string> &
-    Record<"storage" | "prune-backups" | "prune-existing", string>
+    Record<"storage" | "prune-backups", string>
 >;
 
 /** Returns the steps that the guests lack. After a change of the choices, the last plan stays meanwhile. */

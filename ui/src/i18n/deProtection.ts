@@ -73,12 +73,6 @@ export const deProtection: ProtectionText = {
       free: (storage, size) => `Das Storage ${storage} hat Platz für ${size}.`,
       short: "Bewahren Sie weniger auf, oder wählen Sie ein anderes Storage.",
     },
-    existing: {
-      label: (count) => (count === 1 ? "1 vorhandene Sicherung" : `${count} vorhandene Sicherungen`),
-      keep: "Dauerhaft behalten",
-      prune: "Mit der Zeit vom Job löschen lassen",
-      hint: "Der Job löscht, was er nicht mehr aufbewahrt, auch Sicherungen, die nicht von ihm stammen.",
-    },
     warnings: {
       "no-room-for-history": (node) =>
         `Der Job behält keine früheren Replikate, weil auf ${node} der Platz für die doppelte Datenmenge fehlt.`,
@@ -90,8 +84,6 @@ export const deProtection: ProtectionText = {
         `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
       "same-storage": (storage) =>
         `Die Sicherungen liegen neben den Disks auf ${storage}. Ein Defekt kann beides zerstören, und ein volles Storage hält seine Gäste an.`,
-      unlisted: (nodes) =>
-        `Die Sicherungen auf ${nodes} lassen sich jetzt nicht auflisten. Zieht der Gast dorthin um, dünnt der Job auch sie aus, sofern sie nicht angeheftet sind.`,
       "same-node": (node) =>
         `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
       "shorter-retention": (rules) =>

@@ -68,12 +68,6 @@ export const enProtection = {
       free: (storage: string, size: string) => `The storage ${storage} has room for ${size}.`,
       short: "Keep fewer, or choose another storage.",
     },
-    existing: {
-      label: (count: number) => (count === 1 ? "1 existing backup" : `${count} existing backups`),
-      keep: "Keep for good",
-      prune: "Let the job delete in time",
-      hint: "The job deletes what it no longer keeps, also backups that it has not made.",
-    },
     warnings: {
       "no-room-for-history": (node: string) =>
         `The job keeps no earlier replicas, because ${node} has no room for twice the disks' data.`,
@@ -85,8 +79,6 @@ export const enProtection = {
         `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
       "same-storage": (storage: string) =>
         `The backups lie beside the disks on ${storage}. One fault can destroy both, and a full storage pauses its guests.`,
-      unlisted: (nodes: string) =>
-        `The backups on ${nodes} can't be listed now. If the guest moves there, the job also prunes those, unless they are pinned.`,
       "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
       "shorter-retention": (rules: string) =>
         `The job keeps fewer backups (${rules}). The usual 14 don't fit.`,

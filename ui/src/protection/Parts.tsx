@@ -198,7 +198,6 @@ function BackupFields({ plan, choices, onChange }: Props) {
   const [storage = "", ...otherStorages] = new Set(offers.map(([best]) => best));
   const best = otherStorages.length > 0 ? [{ value: "", label: p.bestStorage }] : [];
   const [retention = "", ...others] = new Set(scheduled.map((job) => job["prune-backups"]));
-  const existing = plan.guests.flatMap(({ at_risk }) => at_risk).length;
   return (
     <>
       <div className="kv-part-fields">
@@ -207,10 +206,7 @@ function BackupFields({ plan, choices, onChange }: Props) {
           label={t.column.storage}
           value={choices.storage ?? (otherStorages.length > 0 ? "" : storage)}
           options={[...best, ...plain(common(offers))]}
-          // The answer about existing backups was given for another storage.
-          onChange={(storage) =>
-            onChange({ ...choices, storage: storage || undefined, "prune-existing": undefined })
-          }
+          onChange={(storage) => onChange({ ...choices, storage: storage || undefined })}
         />
         <SelectField
           id="prune-backups"
@@ -224,7 +220,7 @@ function BackupFields({ plan, choices, onChange }: Props) {
         id="incremental"
         label={p.incremental}
         checked={choices.incremental === 1}
-        onChange={(on) => onChange({ ...choices, incremental: on ? 1 : 0, "prune-existing": undefined })}
+        onChange={(on) => onChange({ ...choices, incremental: on ? 1 : 0 })}
       />
       {tightest(plan.space).map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
         const place = node === undefined ? storage : t.backup.on(storage, node);
@@ -236,20 +232,6 @@ function BackupFields({ plan, choices, onChange }: Props) {
           <Alert key={place} component="p" isInline variant="warning" title={`${text} ${p.space.short}`} />
         );
       })}
-      {existing > 0 && (
-        <SelectField
-          id="prune-existing"
-          label={p.existing.label(existing)}
-          value={choices["prune-existing"] ?? ""}
-          options={[
-            { value: "", label: t.hardware.choose },
-            { value: "0", label: p.existing.keep },
-            { value: "1", label: p.existing.prune },
-          ]}
-          hint={p.existing.hint}
-          onChange={(answer) => onChange({ ...choices, "prune-existing": answer || undefined })}
-        />
-      )}
     </>
   );
 }

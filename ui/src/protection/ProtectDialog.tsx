@@ -107,13 +107,12 @@ function Form({ guests, title, choices, setback, onChange, onStart, onClose }: F
       onStart({ upid: await protectGuests(vmids, sent), plan, choices: sent });
     });
   const isComplete = plan.guests.every((guest) => PARTS.every((part) => guest[part].steps.length === 0));
-  const isAsking = plan.guests.some(({ at_risk }) => at_risk.length > 0) && !choices["prune-existing"];
   return (
     <Dialog
       title={title}
       attempt={state}
       submit={isComplete ? undefined : setback ? p.again : p.submit}
-      ready={!isPlaceholderData && !isAsking && PARTS.some((part) => isChosen(plan, part))}
+      ready={!isPlaceholderData && PARTS.some((part) => isChosen(plan, part))}
       onSubmit={() => void submit()}
       onClose={onClose}
       more={setback && <LogButton upid={setback.upid} onClose={onClose} />}

@@ -38,8 +38,6 @@ def _guest(guest: Mapping[str, Any]) -> Iterator[str]:
         yield from (f"\tWARN: {name}: {sentence(finding)}" for finding in part["findings"])
     if "onboot" in guest:
         yield f"\t{guest['onboot']['text']} (onboot)"
-    if guest["at_risk"]:
-        yield f"\texisting backups that '--prune-existing' decides about: {len(guest['at_risk'])}"
 
 
 def _space(space: Mapping[str, Any]) -> str:

@@ -124,14 +124,6 @@ class ProtectParameters(Parameters):
             "these don't fit."
         ),
     )
-    prune_existing: Boolean | None = Field(
-        None,
-        alias="prune-existing",
-        description=(
-            "Required if a guest without a job has backups on the storage. 1 lets the job prune them in "
-            "time. 0 marks them as protected, so that they stay."
-        ),
-    )
     bwlimit: int | None = Field(None, ge=0, description="The limit on the backups' read rate, in KiB/s.")
 
 
@@ -222,6 +214,6 @@ async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choic
         wanted={part: value for part, value in parts.items() if value is not None},
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
         backup_schedule=p.backup_schedule, retention=p.prune_backups or "", bwlimit_kib_s=p.bwlimit,
-        prune_existing=p.prune_existing, tests=p.test, has_twins=p.second_copy,
+        tests=p.test, has_twins=p.second_copy,
         prune_points=p.prune_points or "", is_incremental=p.incremental,
     )  # fmt: skip

@@ -133,3 +133,5 @@ class ClusterFacts:
     """The nodes that lack the program."""
     without_dump: frozenset[str] = frozenset()
     """The storages that lack the usual folder for backups on some node."""
+    has_older_nodes: bool = False
+    """Whether a node still has the previous release."""

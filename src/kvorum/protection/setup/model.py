@@ -36,7 +36,7 @@ ObstacleCode = Literal[
     "no-room-for-replica", "no-room-for-backups",
 ]  # fmt: skip
 WarningCode = Literal[
-    "no-majority", "same-storage", "same-node", "unlisted", "target-offline", "no-room-for-history",
+    "no-majority", "same-storage", "same-node", "target-offline", "no-room-for-history",
     "large-qcow2", "shorter-retention", "no-room-for-restore", "takes-restore-room",
     "full-by-kind", "full-by-right", "full-by-program", "full-by-name",
 ]  # fmt: skip
@@ -68,8 +68,6 @@ class Choices:
     """That node. If it is empty, each run takes the next one."""
     is_settled: bool = False
     """Whether an earlier plan has made these choices, so that a lack of space changes none of them."""
-    prune_existing: bool | None = None
-    """Whether a job may prune the backups that exist already; ``None`` if the caller has not said."""
 
 
 class Backup(msgspec.Struct, frozen=True, kw_only=True):
@@ -161,8 +159,6 @@ class GuestPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes that could keep a new replica, the best first."""
     storages: list[str]
     """The storages that could take the backups, the best first."""
-    at_risk: list[Backup]
-    """The existing backups that the guest's new job would prune in time. They need 'prune-existing'."""
     onboot: Step | None = None
     """The step that lets the guest start with its node. It comes before the parts, and belongs to none."""
 

@@ -41,7 +41,6 @@ from kvorum.protection.setup.model import (
     RETENTION,
     RETENTIONS,
     TEST_DAYS,
-    Backup,
     Caution,
     Choices,
     GuestPlan,
@@ -128,7 +127,6 @@ def _guest_plan(
         vmid=guest.config.vmid, label=guest.config.label, node=guest.node, replica=replica, ha=ha,
         backup=backup, targets=targets,
         storages=[storage.id for storage in ranked(guest, cluster, choices)],
-        at_risk=_at_risk(guest, choices) if backup.state == "chosen" else [],
     )  # fmt: skip
 
 
@@ -438,8 +436,10 @@ def _place(storage: str, holders: Sequence[str]) -> str:
 def _new_job(
     guest: GuestFacts, cluster: ClusterFacts, choices: Choices, options: Mapping[str, str], holders: list[str]
 ) -> list[Step]:
-    steps, at_risk = [], _at_risk(guest, choices)
-    if at_risk and choices.prune_existing is False:
+    steps = []
+    at_risk = [backup for backup in guest.surveyed.backups if not backup.protected]
+    # A node with the previous release lets a job prune any backup of the guest.
+    if at_risk and cluster.has_older_nodes and _kept(choices) is not None:
         nodes, volumes = sorted({each.node for each in at_risk}), sorted({each.volid for each in at_risk})
         text = "mark the existing backups as protected, so that the job keeps them"
         steps.append(Step(kind="keep", text=text, nodes=nodes, volumes=volumes))
@@ -480,12 +480,6 @@ def _lacks_backup(guest: GuestFacts, schedule: str, now: float) -> bool:
 def _kept(choices: Choices) -> int | None:
     """Returns how many backups of a guest the retention keeps at most, or ``None`` for all."""
     return kept(prune.parse(choices.retention or RETENTION))
-
-
-def _at_risk(guest: GuestFacts, choices: Choices) -> list[Backup]:
-    if guest.backup_job is not None or _kept(choices) is None:
-        return []
-    return [backup for backup in guest.surveyed.backups if not backup.protected]
 
 
 # What fits
@@ -538,7 +532,7 @@ def _with_fitting_backups(
             grant = next(grants)
             if not grant.retention:
                 backup = PartPlan(state="blocked", obstacle=_no_room(wish, grant, choices))
-                result.append(msgspec.structs.replace(planned, backup=backup, at_risk=[]))
+                result.append(msgspec.structs.replace(planned, backup=backup))
                 continue
             second = grant.second if grant.second in wish.seconds[1:] else choices.second_node
             own = replace(own, retention=grant.retention, second_node=second)
@@ -620,14 +614,6 @@ def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Cho
         elif is_single and not storage.is_shared:
             message = f"the backups are lost together with {node}; a file server is safer"
             cautions.append(Caution(code="same-node", message=message, value=node))
-        may_prune = guest.backup_job is None and not storage.is_new and _kept(choices) is not None
-        if guest.surveyed.unlisted and may_prune:
-            nodes = ", ".join(guest.surveyed.unlisted)
-            message = (
-                f"the backups on '{storage.id}' of {nodes} can't be listed now; "
-                "if the guest moves there, the job prunes those that you have not marked as protected"
-            )
-            cautions.append(Caution(code="unlisted", message=message, value=nodes))
     return cautions
 
 

@@ -17,7 +17,7 @@ from kvorum.backup.jobs.watch import last_backups
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import NODE_RECORD_KEY
+from kvorum.core.features import NODE_RECORD_KEY, TODAYS_FORMS
 from kvorum.core.sections import Section
 from kvorum.guests import waivers
 from kvorum.guests.configs import parse_config
@@ -50,6 +50,7 @@ from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.model import APPEND_ONLY, StorageStatus
 from kvorum.store import File, Store
 from kvorum.store.file_checks import FileChecks
+from kvorum.store.node_versions import node_versions
 from kvorum.tasks import scheduler
 from kvorum.tasks.schedule import enabled
 
@@ -112,7 +113,7 @@ def _possible_storages(guest: GuestFacts, cluster: ClusterFacts, choices: Choice
 
 
 def _nodes_to_list(guest: GuestFacts, storage: Storage, cluster: ClusterFacts) -> list[str]:
-    """A new job follows its guest. So it may also prune the backups on another node's local storage."""
+    """A new job follows its guest, and may have its second place on another node's local storage."""
     return [guest.node] if storage.is_shared or guest.backup_job else [guest.node, *cluster.memory]
 
 
@@ -188,6 +189,7 @@ class _Reader:
                 entry.id for entry in self._entries if self._replica_format(entry.id) == "qcow2"
             ),
             storage_ids=frozenset(entry.id for entry in self._entries),
+            has_older_nodes=not node_versions(store).all_have(TODAYS_FORMS),
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
             self.cluster = replace(self.cluster, ha=ctx.service(Prospects).facts())

@@ -16,7 +16,7 @@ from typing import Any, cast
 import msgspec
 
 from kvorum.backup.vzdump.options import AUTO
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import detail, result
 from kvorum.ha.status.reports import CRM, LRM
@@ -48,14 +48,6 @@ def check(plan: Plan, choices: Choices) -> None:
             obstacle = guest.part(part).obstacle
             if obstacle is not None and obstacle.code == "right" and choices.wanted.get(part, is_idle):
                 raise PermissionDenied(obstacle.message)
-    if choices.prune_existing is None and (asked := [guest for guest in plan.guests if guest.at_risk]):
-        counts = ", ".join(f"{len(guest.at_risk)} of {guest.label}" for guest in asked)
-        rules = _settings(asked[0])["prune-backups"]
-        message = (
-            f"the job's retention ({rules}) would in time remove backups that exist already "
-            f"({counts}); allow that with 1, or choose 0 to mark them as protected"
-        )
-        raise ParameterError({"prune-existing": message})
 
 
 def _settings(guest: GuestPlan) -> dict[str, str]:
