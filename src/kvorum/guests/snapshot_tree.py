@@ -255,6 +255,13 @@ def is_restore_point(snapshot: Snapshot) -> bool:
     return job is not None and note in (point_note(job[0], expires=each) for each in (False, True))
 
 
+def point_job(snapshot: Snapshot) -> str:
+    """Returns the id of the job by whose rules a restore point expires, or "" if it does not."""
+    note = snapshot.description.strip()
+    job = re.search(r"(?<!\d)\d+-\d+", note)
+    return job[0] if job is not None and note == point_note(job[0], expires=True) else ""
+
+
 def point_note(job: str, *, expires: bool) -> str:
     """Returns the note of a restore point. Stored snapshots are recognized by it, so never change it."""
     note = f"{_STORED_WORDS} of replication job {job}"

@@ -14,6 +14,7 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.spent_points import SpentPoints
+from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.verifier import Verifier
@@ -41,6 +42,7 @@ async def running(
     sessions: Sessions,
     verifier: Verifier,
     spent: SpentPoints,
+    strays: StrayPoints,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
     watch = ReplicaWatch(store, receiver)
@@ -54,7 +56,7 @@ async def running(
     work = reconciler.running(
         tests.reconciler, sessions.reconciler, verifier.reconciler, spent.reconciler, inventory.reconciler,
         failovers.waker, keeper.waker, watch.points, watch.volumes, receiver.reserve_watch,
-        last_state_ids.publisher(store, last_states), keeper.tenures.reconciler,
+        last_state_ids.publisher(store, last_states), keeper.tenures.reconciler, strays.reconciler,
     )  # fmt: skip
     async with AsyncExitStack() as stack:
         for service in (receiver, last_states, sender, tests, sessions):

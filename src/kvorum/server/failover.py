@@ -50,6 +50,7 @@ from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.spent_points import SpentPoints
+from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.copies.tenures import Tenures
 from kvorum.replication.jobs.boot_tests import BootTests
 from kvorum.replication.jobs.borrowers import Borrowers
@@ -128,6 +129,7 @@ def replication(base: Base) -> Part:
         sessions,
         _verifier(base),
         spent,
+        add(StrayPoints, StrayPoints(store, receiver, sender, inventory)),
     )
     _watch_replicas(base, get(Conditions))
     others = [

@@ -6,10 +6,12 @@ Each operation checks the caller's rights, and shuts the guest down and starts i
 from __future__ import annotations
 
 from kvorum.core.errors import Conflict, HandledBy, ParameterError
+from kvorum.core.features import TODAYS_FORMS, NodeVersions
 from kvorum.interface import Context, Work
 from kvorum.operations.container import restore as container_restore
 from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.operations.snapshots import requests
+from kvorum.store.node_versions import node_versions
 from kvorum.timeline import facts as finding
 from kvorum.timeline import model, reader
 from kvorum.timeline.plan import Code, Facts, Plan, Target, Wishes, plan_of, target_of
@@ -33,7 +35,7 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
     if digest not in (None, made.digest):
         raise Conflict(f"guest {vmid} has changed since the plan was made; look at the new plan")
     if made.way in ("replica", "switch"):
-        raise HandledBy(made.node, *_request(vmid, made, target, wishes))
+        raise HandledBy(made.node, *_request(ctx, vmid, made, target, wishes))
     if name := target.entry.snapshot:
         extras = requests.Extras(
             shuts_down=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),
@@ -51,7 +53,9 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
     return await ctx.service(Restoring).work(ctx, options)
 
 
-def _request(vmid: int, made: Plan, target: Target, wishes: Wishes) -> tuple[str, dict[str, str]]:
+def _request(
+    ctx: Context, vmid: int, made: Plan, target: Target, wishes: Wishes
+) -> tuple[str, dict[str, str]]:
     """Returns the path and the parameters of the method that goes back to a replica."""
     copy = target.entry.copy
     assert copy is not None
@@ -61,4 +65,7 @@ def _request(vmid: int, made: Plan, target: Target, wishes: Wishes) -> tuple[str
         path = f"/kvorum/nodes/{made.node}/replication/{copy['job']}/rollback"
         return path, {"point": copy["copy"], **power, **keep}
     path = f"/kvorum/nodes/{made.node}/copies/{vmid}/recover"
-    return path, {"copy": copy["copy"], **power, "source-is-off": str(int(wishes.source_is_off))}
+    # The previous release refuses the parameter, and deletes former disks that have no data of their own.
+    nodes = [each for each in node_versions(ctx.store).nodes if each.node == made.node]
+    keep = {"keep": "1"} if NodeVersions(nodes).all_have(TODAYS_FORMS) else {}
+    return path, {"copy": copy["copy"], **power, **keep, "source-is-off": str(int(wishes.source_is_off))}

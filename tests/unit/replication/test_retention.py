@@ -1,13 +1,16 @@
 """Tests which restore points a job keeps."""
 
+import time
 from datetime import datetime, timedelta
 
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.core import clock
 from kvorum.replication.records.config import FILE, jobs
-from kvorum.replication.records.replica import Point, Replica, completed, renewed, thinned
-from kvorum.replication.records.retention import Retention
+from kvorum.replication.records.holds import ReplicaHolds
+from kvorum.replication.records.replica import UNDO_S, Point, Replica, completed, renewed, thinned
+from kvorum.replication.records.retention import Dated, Retention
 
 HOURLY = Retention.parse("keep-last=3,keep-hourly=24")
 START = datetime(2030, 1, 1)
@@ -19,8 +22,8 @@ def at(**later):
 
 def after_runs(times, keep):
     replica = Replica(job="100-0", vmid=100, guest="g")
-    for number, time in enumerate(times):
-        replica = completed(replica, Point(id=str(number), at=time, disks={}), keep)
+    for number, moment in enumerate(times):
+        replica = completed(replica, Point(id=str(number), at=moment, disks={}), keep)
     return replica
 
 
@@ -61,3 +64,39 @@ async def test_bad_rules_are_refused_and_delete_nothing_if_they_are_written_by_h
     store = MemoryStore("n1")
     await store.write(FILE, f"local: 100-0\n\ttarget n2\n\tprune-points {text}\n")
     assert jobs(store)["100-0"].points == 1000
+
+
+def test_points_in_the_guests_disks_with_a_future_date_displace_no_newer_one():
+    ahead = [Dated("a", at(days=400)), Dated("b", at(days=401))]
+    newer = [Dated(name, at(hours=hour)) for hour, name in enumerate("cdef")]
+    assert Retention.last(3).expired(newer, ahead) == {"c"}
+    assert Retention.last(3).expired(newer, ahead, now=at(days=1)) == {"c"}
+
+
+def test_between_runs_the_newest_points_may_lie_outside_the_replica():
+    older, newer = [Dated("a", 1), Dated("b", 2)], [Dated("c", 3), Dated("d", 4)]
+    assert Retention.last(2).expired(older, newer, now=5) == {"a", "b"}
+
+
+def with_undo_point(until):
+    first, *rest = after_runs((at(hours=hour) for hour in range(5)), HOURLY).points
+    undo = Point(id="undo", at=first.at, disks={}, until=until)
+    return Replica(job="100-0", vmid=100, guest="g", points=(first, undo, *rest))
+
+
+@pytest.mark.parametrize("keep", [HOURLY, Retention.last(9)])
+def test_an_undo_point_gives_way_first_but_only_to_a_run_that_does_not_fit(keep):
+    replica = with_undo_point(at(days=1))
+    assert [point.id for point in thinned(replica, keep, (), 1, is_full=True).points] == [*"01234"]
+    assert "undo" in [point.id for point in thinned(replica, keep, (), 1).points]
+    assert "undo" in [point.id for point in thinned(replica, keep, ["undo"], 1, is_full=True).points]
+
+
+@pytest.mark.parametrize("days", [-400, 400])
+async def test_an_undo_point_lasts_for_a_real_day_whatever_the_clock_says(monkeypatch, days):
+    replica, holds = with_undo_point(time.time() + UNDO_S), ReplicaHolds(MemoryStore("n1"))
+    begun, wrong = clock.now(), Point(id="new", at=time.time() + days * UNDO_S, disks={})
+    for hours, stays in ((0, True), (23, True), (25, False)):
+        monkeypatch.setattr(clock, "now", lambda hours=hours: begun + hours * 3600)
+        points = completed(replica, wrong, HOURLY, (), holds.of(replica)).points
+        assert ("undo" in [point.id for point in points]) == stays

@@ -27,7 +27,7 @@ from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey
 from kvorum.replication.records import contents, failover, primary
-from kvorum.replication.records.config import jobs_of
+from kvorum.replication.records.config import jobs, jobs_of
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.record import Record, Sync
 from kvorum.replication.records.replica import Point, Replica, same_guest, sealed, space
@@ -186,6 +186,7 @@ class Inventory:
                 base=base.id if base and point is replica.newest else "",
                 is_ahead=point.id == point.session and not sync.until,
                 undoes_rollback=point.undoes_rollback(time.time()),
+                made_by=point.job if point.job in jobs(store) else "",
             )
             for point, size in zip(replica.points, space(replica).values(), strict=True)
         ]  # fmt: skip

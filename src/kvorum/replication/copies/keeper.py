@@ -24,6 +24,7 @@ from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import Promoter
+from kvorum.replication.copies.stray_points import leave_behind
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import FILE, Job, jobs, jobs_of
 from kvorum.replication.records.index import LastState
@@ -223,6 +224,8 @@ class CopyKeeper:
         if owner is not None and node != store.node:
             await self._last_states.keep_if_unique(job.id)
         with contextlib.suppress(Refused):  # a migration is about to use the replica
+            if owner is not None:
+                await leave_behind(store, self._receiver, job.id, node)
             await self._receiver.remove(job.id, node)
             return True
         return False

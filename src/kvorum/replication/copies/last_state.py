@@ -40,6 +40,7 @@ from kvorum.guests.registry import config_file
 from kvorum.interface import TaskLog
 from kvorum.keep import rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.keep.replicas import spare
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
@@ -47,7 +48,7 @@ from kvorum.operations.snapshots.states import open_state
 from kvorum.operations.volumes.copying import fill
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
-from kvorum.replication.records import carried, failover, primary
+from kvorum.replication.records import carried, failover, holds, primary
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.contents import read_shared_storages
@@ -326,7 +327,12 @@ class LastStates(Keeper):
         store, vmid, job = self._manager.store, request.vmid, request.job
         for state in await self.of(vmid):
             is_free = state.job == job and not self._receiver.replicas.is_held(job)
-            permit = rules.duplicate([state.thing], is_elsewhere=is_free and self.is_spare(state))
+            is_spare = is_free and self.is_spare(state)
+            permit = spare(
+                state.thing, holds.of_cluster(store), is_contained=is_spare, has_history=bool(state.points)
+            )
+            if is_spare and state.points:  # the replica could not take them over
+                await self._write(msgspec.structs.replace(state, state=None))
             if permit.covers(state.thing):
                 await self._receiver.stop_serving(job)
                 async with primary.removing(store, vmid, state.snapshot, request.source):
@@ -492,6 +498,15 @@ class LastStates(Keeper):
                 snapshots=snapshots, inherited=await self._found(points, volumes),
             )  # fmt: skip
             await asyncio.to_thread(replicas.register, replica)
+            await self._pass_on_points(record, volumes)
+
+    async def _pass_on_points(self, record: Failover, keys: Collection[str]) -> None:
+        """Take the points out of a last state of which the new replica has all that the volumes have."""
+        if (state := await self._recorded(record)) is not None and state.points:
+            rest = tuple(each for each in state.points if each.disks.keys() - keys)
+            permit = rules.duplicate(state.states - {state.thing}, is_elsewhere=True)
+            after = msgspec.structs.replace(state, points=rest)
+            await self._edit(state.vmid, lambda index: index.with_last_state(after), permit)
 
     async def _reuse_memory(self, record: Failover) -> dict[str, Labels]:
         """Rename the saved memory of a VM's kept snapshots for the replica. Skips completed steps."""

@@ -67,11 +67,11 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
         row |= {"remark": "spare", "note": "has no data of its own, and goes when this node has a replica"}
     elif copy.undoes_rollback:
         row |= {"remark": "undo", "note": "the disks before going back; kept for a day"}
-    elif copy.is_outdated:
+    elif copy.is_outdated and not copy.made_by:
         end = f"; {_UNTIL_NEXT_RUN}" if copy.is_extra and origin == "job" else ""
         row |= {"remark": "outdated", "note": f"from before a failover, a restore or a change of disks{end}"}
-    elif origin in ("former-job", "set-aside"):
-        row |= {"remark": "neglected", "note": "no job updates or deletes it"}
+    elif copy.made_by or origin in ("former-job", "set-aside"):
+        _remark_on_job(row, copy)
     elif copy.session:
         row |= {"remark": "in-sync", "note": "in sync; a clone gets the data of the last run"}
         row["time"] = int(survey.now)
@@ -84,6 +84,14 @@ def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
     if origin != "primary" and risk(survey, copy):
         row["last"] = True
     return row | {"job": copy.job} if copy.job else row
+
+
+def _remark_on_job(row: CopyRow, copy: KeptCopy) -> None:
+    """Add the remark on a copy that its own job does not update."""
+    if copy.made_by:
+        row["note"] = f"expires by the rules of job {copy.made_by}"
+    else:
+        row |= {"remark": "neglected", "note": "no job updates or deletes it"}
 
 
 def _origin(survey: Survey, copy: KeptCopy) -> Origin:

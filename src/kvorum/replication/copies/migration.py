@@ -30,7 +30,7 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.copies.point_snapshots import across_migration, staying_points
 from kvorum.replication.copies.survey import Survey
-from kvorum.replication.records import carried, primary
+from kvorum.replication.records import carried, holds, primary
 from kvorum.replication.records.config import Job, jobs, sync_job
 from kvorum.replication.records.contents import read_shared_storages
 from kvorum.replication.records.obstacles import NOT_IN_SYNC, session_keys
@@ -237,7 +237,7 @@ class ReplicaCopies(Copies):
                 f"earlier ones; it takes space until you delete it (see '{config.type.timeline(vmid)}')"
             )
             replica = None
-        plan = across_migration(job, config, request, disks, replica, log)
+        plan = across_migration(job, config, request, disks, replica, holds.of_cluster(store), log)
         known = await disk_ids.assign(store, self._manager.registry.file(vmid), disks.values())
         ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}
         # The old disks will have the state at which the commit begins a timeline. Its tag names their point.

@@ -24,8 +24,10 @@ from kvorum.guests.fit import Node, ReplicaDisk, Verdict, Way
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import awake
 from kvorum.interface import TaskLog
+from kvorum.keep import replicas as keeping
 from kvorum.keep import rules
-from kvorum.keep.permit import Thing
+from kvorum.keep.permit import Permit, Thing
+from kvorum.keep.replicas import Holds, Promise
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.copies import Protection
 from kvorum.operations.migration.request import Request
@@ -35,7 +37,8 @@ from kvorum.placement.guest import Guest
 from kvorum.placement.rules import judge
 from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
-from kvorum.replication.records.replica import PREFIX, Point, Replica
+from kvorum.replication.records.holds import of_cluster
+from kvorum.replication.records.replica import NO_JOB, PREFIX, Point, Replica, history
 from kvorum.replication.records.retention import Dated, dated, in_disks, oldest_first
 from kvorum.storage import Storages
 from kvorum.storage.images import qcow2_snapshots
@@ -75,11 +78,15 @@ def disks_of(replica: Replica, point: Point) -> dict[str, ReplicaDisk]:
 
 
 def _note(point: Point, job: str, *, expires: bool) -> str:
-    return UNDO_NOTE if point.undoes_rollback(time.time()) else tree.point_note(job, expires=expires)
+    if point.until:
+        return UNDO_NOTE
+    if point.job == NO_JOB:
+        return tree.point_note(job, expires=False)
+    return tree.point_note(point.job or job, expires=expires or bool(point.job))
 
 
 def _expiry(point: Point) -> dict[str, str]:
-    return tree.expiry(point.snapshot, until=int(point.until)) if point.undoes_rollback(time.time()) else {}
+    return tree.expiry(point.snapshot, until=int(point.until)) if point.until else {}
 
 
 def across_failover(
@@ -88,7 +95,7 @@ def across_failover(
     """Returns the restore points that survive a failover, and warns about those beyond the limit."""
     *earlier, newest = replica.points
     keeps_history = not is_in_sync or job is None or job.points > 1
-    points = [each for each in earlier if keeps_history or each.undoes_rollback(time.time())]
+    points = [each for each in earlier if keeps_history or each.until or each.job]
     if job is not None and job.points > 1 and not newest.extra and replica.owed is None:
         points.append(newest)
     if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
@@ -164,33 +171,38 @@ def across_migration(
     request: Request,
     keys: Collection[str],
     replica: Replica | None,
+    holds: Holds,
     log: TaskLog,
 ) -> Protection:
     """Decide which restore points survive a migration to a job's target, and log the others.
 
     ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. A job with
     one restore point keeps no history, so the moment of the move replaces it. A point that undoes a recent
-    rollback stays.
+    rollback stays, and so do the points of other jobs.
     """
     files = {config.disks[key].file for key in keys}
     migrating = tree.names_of(parse_config(config.vmid, request.config))
     here = [each for each in oldest_first(tree.restore_points(config)) if each.name not in migrating]
     points = replica.points if replica else ()
-    undoing = [each for each in points if each.undoes_rollback(time.time())]
-    there = [each for each in points if not each.extra and each not in undoing] if job.points > 1 else []
-    times = sorted(
-        [*dated(here), *(Dated(each.snapshot, int(each.at)) for each in there)], key=lambda e: e.at
+    regular = history(replica) if replica else []
+    own = dated(each for each in here if tree.point_job(each) == job.id)
+    there = [Dated(each.snapshot, int(each.at)) for each in regular]
+    unkept = (
+        job.retention.expired(there, own, now=time.time())
+        if job.points > 1
+        else {each.name for each in (*own, *there)}
     )
-    names = {each.name for each in times}
-    newest = names - job.retention.expired(times) if job.points > 1 else set()
+    unkept |= {each.snapshot for each in points if each.extra}
     # The new replica takes a former disk over with its points, and removes it when they expire there.
-    newest |= {each.name for each in here if not files >= {disk.file for disk in each.disks.values()}}
-    expired = names - newest
+    unkept -= {each.name for each in here if not files >= {disk.file for disk in each.disks.values()}}
+    times = [*dated(here), *(Dated(each.snapshot, each.at) for each in points)]
+    going = {each.part for each in _expired(config.vmid, times, unkept, holds).things}
+    expired = going & {each.name for each in (*own, *(there if job.points > 1 else ()))}
     for name in sorted(expired):
         log.line(detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}"))
     arriving: list[tree.Snapshot] = []
     seeds: dict[str, list[tuple[str, str]]] = {}
-    wanted = [each for each in points if each in undoing or (each in there and each.snapshot in newest)]
+    wanted = [each for each in points if each.snapshot not in going]
     usable = [each for each in wanted if _can_arrive(each, config, request)][-MAX_SNAPSHOTS:]
     for point in usable:
         note = _note(point, job.id, expires=True)
@@ -213,8 +225,14 @@ def across_migration(
         log.warn(
             f"the earlier replicas of job {job.id} with the ids {', '.join(lost)} are lost, because {why}"
         )
-    staying = [each.name for each in here if each.name in newest]
+    staying = [each.name for each in here if each.name not in going]
     return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)
+
+
+def _expired(vmid: int, points: Iterable[Dated], unkept: Collection[str], holds: Holds) -> Permit:
+    """Returns the permit for those of the ``unkept`` points that nothing holds."""
+    promises = (Promise(Thing.of_state(vmid, name), at, name not in unkept) for name, at in points)
+    return keeping.expired(promises, holds, now=0.0)
 
 
 def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
@@ -288,16 +306,17 @@ async def expire(
         return [] if config.lock or config.template else in_disks(config, job.id)
 
     here = deletable()
-    expired = doomed = job.retention.expired(in_replica, dated(here))
-    middle = job.retention.giving_way(
-        [each.name for each in (*dated(here), *in_replica[-1:]) if each.name not in expired]
-    )
-    if middle and await _needs_room(manager, storages, vmid, here):
-        doomed = expired | middle
-    states = {each.name: Thing.of_state(vmid, each.name) for each in here}
-    kept = [state for name, state in states.items() if name not in doomed]
-    permit = rules.expired((states[name] for name in states.keys() & expired), kept=kept)
-    permit |= rules.gives_way((states[name] for name in states.keys() & middle), kept=kept)
+    unkept = job.retention.expired(in_replica, dated(here))
+    permit = _expired(vmid, dated(here), unkept, of_cluster(manager.store))
+    expired = {each.part for each in permit.things}
+    rest = [
+        Promise(Thing.of_state(vmid, name), at, name not in expired)
+        for name, at in (*dated(here), *in_replica[-1:])
+    ]
+    middle = keeping.giving_way(rest, thins=job.retention.gives_way, is_full=False)
+    if middle.things and await _needs_room(manager, storages, vmid, here):
+        permit |= middle
+    doomed = {each.part for each in permit.things}
     quick = {each.name: await _quick(storages, each.disks) for each in here if each.name in doomed}
     # Another clean-up is worth waiting for. A migration or a backup may take hours, or wait for this run.
     busy = manager.gate.busy(vmid)

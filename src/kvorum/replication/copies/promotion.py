@@ -102,14 +102,15 @@ class Promoter:
 
     async def run(
         self, file: File, copy: LocalCopy, record: Failover, epoch: int | None, *, who: str, log: TaskLog,
-        offline: str = "",
+        offline: str = "", keeps_disks: bool = False,
     ) -> Failover:  # fmt: skip
         """Give a guest the disks of ``copy``, and return the failover that was written with the commit.
 
         ``file`` is the guest's configuration, on any node. ``record`` names the job, the primary's node and
         the guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
         that the guest runs nowhere. ``offline`` is a node that could start the guest if it came back; the
-        commit then fails. Raises ``KvorumError``. After an error, it is safe to begin again.
+        commit then fails. With ``keeps_disks``, the old disks are never spare. Raises ``KvorumError``. After
+        an error, it is safe to begin again.
         """
         vmid, store = record.vmid, self._store
         if (waiting := self._manager.running(vmid)) is not None and waiting.is_incoming:
@@ -159,7 +160,7 @@ class Promoter:
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
                 after = tree.with_volumes_renamed(after, {state.file: str(raw)})
             guest = contents.read_identity(store, after)
-            left = _state_left(store, record, before, copy, branch)
+            left = None if keeps_disks else _state_left(store, record, before, copy, branch)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
             move = Move(store.node, after, {}, epoch, branch or Branch(), record)
             await self._manager.starter.tracker.begin_anew(vmid)

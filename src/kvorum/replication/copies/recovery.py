@@ -141,10 +141,13 @@ class Recoveries:
 
         return await until(when_idle, every_s=0.2)
 
-    async def use(self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog) -> None:
+    async def use(
+        self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog, keeps_disks: bool = False
+    ) -> None:
         """Move a guest to this node, and give it the disks of a copy. The guest is not started.
 
-        Raises ``KvorumError``. After an error, it is safe to call this again.
+        For ``keeps_disks``, see ``Promoter.run``. Raises ``KvorumError``. After an error, it is safe to call
+        this again.
         """
         await self._receiver.release_promoted(vmid)
         async with (
@@ -165,7 +168,7 @@ class Recoveries:
                 local = await self._volumes_of(vmid, copy, operation, log)
                 epoch = await self._promoter.begin(vmid, local)
                 survey = await self._permit_in_epoch(vmid, copy, epoch, confirmed=confirmed)
-                await self._switch_to(file, survey, copy, local, epoch, operation, who, log)
+                await self._switch_to(file, survey, copy, local, epoch, operation, who, log, keeps_disks)
 
     async def for_clone(self, vmid: int, copy: KeptCopy) -> KeptCopy:
         """Returns a copy that can be read. For a replica that is in sync, that is its last restore point."""
@@ -249,6 +252,7 @@ class Recoveries:
         operation: VolumeOperation,
         who: str,
         log: TaskLog,
+        keeps_disks: bool,
     ) -> None:
         vmid, node = survey.vmid, self._store.node
         before = parse_config(vmid, file.text, file.path)
@@ -270,7 +274,9 @@ class Recoveries:
                 await self._move_aside(vmid, VolumeId.parse(name))
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
-        record = await self._promoter.run(file, local, record, epoch, who=who, log=log, offline=offline)
+        record = await self._promoter.run(
+            file, local, record, epoch, who=who, log=log, offline=offline, keeps_disks=keeps_disks
+        )
         self._on_switched(_history_sentence(before.type, copy, record, source))
         if copy.kind == "last-state":
             for state in (each for each in await self._last_states.of(vmid) if each.snapshot == copy.id):

@@ -85,6 +85,8 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     is_spare: bool = False
     """Whether a last state has nothing of its own, and goes when its node has a replica again."""
     undoes_rollback: bool = False
+    made_by: str = ""
+    """For a restore point outside its job's replica: the job by whose rules it expires, if that exists."""
 
     @property
     def storages(self) -> frozenset[str]:

@@ -19,6 +19,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import Reconciler
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
@@ -30,7 +31,7 @@ from kvorum.replication.records import primary
 from kvorum.replication.records.contents import read_shared_storages, uuid_of
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import Point
-from kvorum.replication.records.retention import in_disks
+from kvorum.replication.records.retention import oldest_first
 from kvorum.replication.records.states import History
 from kvorum.replication.transfer.old_disks import point_of
 from kvorum.storage import identities
@@ -67,9 +68,12 @@ class Tenure(msgspec.Struct, frozen=True, kw_only=True):
 
     def points_left(self, record: Failover, disks: Mapping[str, str]) -> tuple[Point, ...]:
         """Returns the restore points that the guest had in its ``disks`` on this node when it failed over."""
-        snapshots = in_disks(parse_config(self.vmid, self.config), record.job)
+        snapshots = oldest_first(tree.restore_points(parse_config(self.vmid, self.config)))
+        # The failover does not list them all, because its node may have slept through a migration.
+        carried = {name for labels in record.kept_snapshots.values() for name in labels}
         own = {name: name for name in disks.values()}
-        return tuple(point_of(each, own) for each in snapshots if each.name in record.stale_snapshots)
+        points = (point_of(each, own, record.job) for each in snapshots if each.name not in carried)
+        return tuple(each for each in points if each.disks)
 
     def differs(self, other: Tenure) -> bool:
         """Returns whether another note is worth a write. Settings that name no volume are not."""

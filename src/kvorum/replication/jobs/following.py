@@ -12,9 +12,7 @@ import time
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
-
-import msgspec
+from typing import NamedTuple
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
@@ -27,14 +25,14 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
+from kvorum.replication.copies.stray_points import history_of
 from kvorum.replication.jobs.borrowers import Borrowers
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.freshness import Freshness, Unusable
 from kvorum.replication.records.freshness_reader import FreshnessReader
-from kvorum.replication.records.replica import PREFIX
-from kvorum.replication.records.retention import Dated, in_disks
+from kvorum.replication.records.retention import in_disks
 from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer import renewal
 from kvorum.replication.transfer.progress import Progress
@@ -212,10 +210,7 @@ class Follower:
         """Let a new restore point displace one that lies in the guest's own disks."""
         try:
             if in_disks(self._manager.registry.config(job.vmid), job.id):
-                rows = msgspec.convert(await self._sender.call(job, "points"), list[dict[str, Any]])
-                times = [
-                    Dated(PREFIX + row["point"], row["time"]) for row in rows[::-1] if "until" not in row
-                ]
+                times = await history_of(self._sender, job)
                 if await point_snapshots.expire(self._manager, self._storages, job, times, log):
                     self.gave_way_at[job.vmid] = time.time()
         except KvorumError as error:

@@ -113,6 +113,7 @@ class RecoverParameters(CopyOrJobParameters):
     )
     shutdown: Boolean = Field(False, description=power.SHUTDOWN)
     start: Boolean = Field(True, description="Start the VM afterwards.")
+    keep: Boolean = Field(False, description="Keep the former disks, even if the replica has all their data.")
 
 
 class RecoverHereParameters(RecoverParameters):
@@ -356,7 +357,9 @@ async def _recover(ctx: Context, p: RecoverParameters) -> Work:
         if gives_up:
             await primaries.give_up(survey, log)
         async with _switched_off(ctx, p.vmid, copy, log) if p.shutdown else contextlib.nullcontext():
-            await recoveries.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+            await recoveries.use(
+                p.vmid, copy, confirmed=p.source_is_off, who=who, log=log, keeps_disks=p.keep
+            )
         await primaries.end_ha_error(p.vmid, who)
         if p.start and not manager.registry.config(p.vmid).template:
             await power.start(manager, p.vmid, who, log)

@@ -90,6 +90,8 @@ class PointRow(TypedDict):
     disks: str
     until: NotRequired[int]
     """For a point that undoes going back: when it expires."""
+    job: NotRequired[str]
+    """For a point that another job has made: that job."""
 
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -166,6 +168,8 @@ def point_rows(replica: Replica | None) -> list[PointRow]:
         )
         if point.until:
             rows[-1]["until"] = int(point.until)
+        if point.job:
+            rows[-1]["job"] = point.job
     return rows
 
 

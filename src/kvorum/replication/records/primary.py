@@ -32,7 +32,7 @@ from kvorum.replication.records import by_time, derived, failover, freshness, st
 from kvorum.replication.records import record as records
 from kvorum.replication.records.config import FILE, changed, has_job, jobs, jobs_of, turned
 from kvorum.replication.records.record import Copy, Failover, Promotion, Record, Refused, Role, Taken
-from kvorum.replication.records.replica import Replica
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.records.states import History, Relation, State
 from kvorum.storage.claims import Claim, Claimant, names_in
 from kvorum.store import Edit, File, Operation, Rename, Store, Write, edit_files
@@ -106,6 +106,21 @@ def taken_from(store: Store, replica: Replica) -> set[str]:
     if record.primary == node and (file := Registry(store).find_file(vmid)) is not None:
         volumes |= names_in(file.text)
     return (volumes | by_time.taken(replica, node, failover.of(store, vmid))) & {*replica.all_volumes}
+
+
+def points_not_taken(store: Store, replica: Replica) -> tuple[Point, ...]:
+    """Returns a promoted replica's points, except those that its guest has or had as snapshots here."""
+    vmid, file = replica.vmid, Registry(store).find_file(replica.vmid)
+    left = {
+        name
+        for each in failover.of(store, vmid)
+        if each.source == store.node
+        for name in each.stale_snapshots
+    }
+    text = file.text if file is not None and node_of(store, vmid) == store.node else ""
+    return tuple(
+        each for each in replica.points if each.snapshot not in left and f"[{each.snapshot}]" not in text
+    )
 
 
 def is_promoted(store: Store, replica: Replica) -> bool:

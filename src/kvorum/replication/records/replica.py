@@ -22,14 +22,18 @@ import msgspec
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.configs import parse_config
 from kvorum.guests.snapshot_tree import POINT_PREFIX, UNDO_S
+from kvorum.keep import replicas as keeping
 from kvorum.keep import rules
-from kvorum.keep.permit import Permit, Thing
+from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.keep.replicas import NO_HOLDS, Holds, Promise
 from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = POINT_PREFIX
 ROLLBACK_LOCK = "rollback"
+NO_JOB = "-"
+"""Stands for the job of a point that stays until a user deletes it."""
 Labels: TypeAlias = Mapping[str, str]
 """The guest's snapshots that one volume has: the label of each (see ``carried``), by name."""
 
@@ -83,6 +87,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The id of the state that a run has sent. A sealed point has the writes of ``session`` on top of it."""
     until: float = 0.0
     """For a point that undoes a rollback: until when it stays, whatever its job keeps, in Unix seconds."""
+    job: str = ""
+    """For a point outside its job's replica: that job's id, or ``NO_JOB`` (see ``stray_points``)."""
 
     def state_with(self, session: str = "") -> State | None:
         """Returns the id of the point's content, or of what a later ``session`` has made of it."""
@@ -91,7 +97,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
 
     def undoes_rollback(self, now: float) -> bool:
         """Returns whether a rollback has saved the guest's disks in this point, which has not expired."""
-        return now < self.until < now + 2 * UNDO_S  # a clock that was ahead must not keep it for years
+        return keeping.undoes(self.until, now)
 
     def renamed(self, name: Callable[[str], str]) -> Point:
         """Returns the point in which ``name`` has replaced each volume."""
@@ -265,18 +271,46 @@ def with_undo_times(replica: Replica) -> Replica:
 
 def history(replica: Replica) -> list[Point]:
     """Returns the restore points that the job's retention counts."""
-    return [each for each in replica.points if not (each.extra or each.until)]
+    return [each for each in replica.points if not (each.extra or each.until or each.job)]
 
 
-def _lasting(replica: Replica, keep: Retention) -> list[Point]:
-    """Returns the restore points that have not expired by the time of the newest one."""
+def promises(replica: Replica, retained: Collection[str], held: Collection[str]) -> list[Promise]:
+    """Returns what was promised about each point. Rules keep the ids ``retained``, and readers ``held``."""
+    return [
+        Promise(
+            Thing.of_state(replica.vmid, each.snapshot),
+            each.at,
+            each.id in retained,
+            each.until,
+            each.id in held,
+        )
+        for each in replica.points
+    ]
+
+
+def _without(replica: Replica, permit: Permit) -> tuple[Point, ...]:
+    """Returns the points that a permit does not cover."""
+    ids = {
+        each.id for each in replica.points if not permit.covers(Thing.of_state(replica.vmid, each.snapshot))
+    }
+    return _only(replica.points, ids)
+
+
+def _expiring(
+    replica: Replica, keep: Retention, held: Collection[str], holds: Holds, given_up: Permit
+) -> Permit:
+    """Returns the permit for the restore points that have expired by the time of the newest one."""
     newest, regular, expired = replica.points[-1], history(replica), set[str]()
     if regular and regular[-1] is newest:
         has_others = f"[{PREFIX}" in newest.config
         others = in_disks(parse_config(replica.vmid, newest.config), replica.job) if has_others else []
         expired = keep.expired([Dated(each.snapshot, each.at) for each in regular], dated(others))
-    kept = {newest.snapshot, *(each.snapshot for each in regular)} - expired
-    return [each for each in replica.points if each.snapshot in kept or each.undoes_rollback(newest.at)]
+    retained = {each.id for each in (newest, *regular) if each.snapshot not in expired}
+    strays = (each for each in replica.points if each.job)
+    retained |= {
+        each.id for each in strays if not given_up.covers(Thing.of_state(replica.vmid, each.snapshot))
+    }
+    return keeping.expired(promises(replica, retained, held), holds, now=newest.at)
 
 
 def _only(points: Sequence[Point], ids: Collection[str]) -> tuple[Point, ...]:
@@ -291,28 +325,58 @@ def _only(points: Sequence[Point], ids: Collection[str]) -> tuple[Point, ...]:
     return tuple(kept)
 
 
-def thinned(replica: Replica, keep: Retention, held: Collection[str], now: float) -> Replica:
+def thinned(
+    replica: Replica, keep: Retention, held: Collection[str], now: float, *, is_full: bool = False
+) -> Replica:
     """Returns the record without the restore points that give way for lack of space."""
-    going = keep.giving_way([each.id for each in history(replica)]).difference(held)
-    if not going or replica.before_loss:
+    retained = {each.id for each in replica.points if not (each.extra or each.until or each.job == NO_JOB)}
+    going = keeping.giving_way(promises(replica, retained, held), thins=keep.gives_way, is_full=is_full)
+    if not going.things or replica.before_loss:
         return replica
-    points = _only(replica.points, {each.id for each in replica.points} - going)
-    return msgspec.structs.replace(replica, points=points, gave_way_at=now)
+    return msgspec.structs.replace(replica, points=_without(replica, going), gave_way_at=now)
 
 
-def completed(replica: Replica, point: Point, keep: Retention, held: Collection[str] = ()) -> Replica:
+def outlasting(replica: Replica) -> Replica:
+    """Returns the record of what stays when the job is deleted: undo points, and those of other jobs."""
+    points = [
+        msgspec.structs.replace(each, job=each.job or replica.job)
+        for each in (*replica.inherited, *replica.points)
+        if each.until or each.job
+    ]
+    disks = points[-1].disks if points else {}
+    return msgspec.structs.replace(
+        replica,
+        points=tuple(points),
+        volumes={key: (volume, 0) for key, volume in disks.items()},
+        snapshots={volume: dict.fromkeys(labels, "") for volume, labels in replica.snapshots.items()},
+        kept=(),
+        inherited=(),
+        before_loss=(),
+        session="",
+        draft=None,
+    )
+
+
+def completed(
+    replica: Replica,
+    point: Point,
+    keep: Retention,
+    held: Collection[str] = (),
+    holds: Holds = NO_HOLDS,
+    given_up: Permit = NOTHING,
+) -> Replica:
     """Returns the replica's record with ``point`` added, and without the restore points that expire.
 
     An extra point displaces only extra points. So a stop never displaces the point that the user wants to
     roll back to. Nor does a point that undoes a rollback, which stays for ``UNDO_S``.
-    Older points whose ids are in ``held`` are kept too, because they are being read.
+    Older points whose ids are in ``held`` are kept too, because they are being read. A point of
+    another job stays unless that job has ``given_up`` on it.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     inherited = (each for each in replica.inherited if {*each.disks.values()} <= {*replica.all_volumes})
     points = (*inherited, *replica.points, msgspec.structs.replace(point, disks=disks))
     replica = with_undo_times(msgspec.structs.replace(replica, points=points, inherited=()))
-    kept = {*held, *(each.id for each in _lasting(replica, keep))}
-    retained = _only(replica.points, kept)
+    retained = _without(replica, _expiring(replica, keep, held, holds, given_up))
     session = "" if point.session else replica.session
     return msgspec.structs.replace(
         replica,
@@ -326,7 +390,9 @@ def completed(replica: Replica, point: Point, keep: Retention, held: Collection[
     )
 
 
-def renewed(replica: Replica, id: str, at: float, config: str, keep: Retention) -> Replica | None:
+def renewed(
+    replica: Replica, id: str, at: float, config: str, keep: Retention, holds: Holds = NO_HOLDS
+) -> Replica | None:
     """Returns the record in which the newest restore point ``id`` has the time ``at``.
 
     Returns ``None`` if that point has another configuration, or if a new point would let others expire.
@@ -340,7 +406,7 @@ def renewed(replica: Replica, id: str, at: float, config: str, keep: Retention) 
     after = msgspec.structs.replace(
         replica, points=(*replica.points[:-1], msgspec.structs.replace(point, at=at))
     )
-    return after if len(_lasting(after, keep)) == len(after.points) else None
+    return None if _expiring(after, keep, (), holds, NOTHING).things else after
 
 
 def sealed(replica: Replica, at: float) -> Replica:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import datetime
 import heapq
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -55,14 +56,28 @@ class Retention:
         """The greatest number of points that the rules keep."""
         return sum(count for _, count in self.rules)
 
-    def expired(self, in_replica: Sequence[Dated], in_disks: Iterable[Dated] = ()) -> set[str]:
+    def expired(
+        self, in_replica: Sequence[Dated], in_disks: Iterable[Dated] = (), *, now: float | None = None
+    ) -> set[str]:
         """Returns the points that the rules don't keep. Each argument has the oldest point first.
 
         Times only join the two lists, and place a point in its hour or day. So a wrong clock never costs
-        the newest point, which is the replica's last.
+        the newest point, which is the replica's last, unless the caller gives ``now`` because no run has just
+        ended. If a time contradicts the order, a point also stays if it would with ``in_disks`` as the older.
         """
-        merged = heapq.merge(in_disks, in_replica[:-1], key=lambda each: int(each.at))
-        newest_first = [*merged, *in_replica[-1:]][::-1]
+        in_disks, last = [*in_disks], len(in_replica) - (now is None)
+        merged = [
+            *heapq.merge(in_disks, in_replica[:last], key=lambda each: int(each.at)),
+            *in_replica[last:],
+        ]
+        expired = self._unkept(merged)
+        times = [*(int(each.at) for each in merged), now or math.inf]
+        if in_disks and times != sorted(times):
+            expired &= self._unkept([*in_disks, *in_replica])
+        return expired
+
+    def _unkept(self, oldest_first: Sequence[Dated]) -> set[str]:
+        newest_first = oldest_first[::-1]
         kept = indexes_to_keep([_local(each.at) for each in newest_first], dict(self.rules))
         return {each.name for each in newest_first} - {newest_first[index].name for index in kept}
 
@@ -70,13 +85,6 @@ class Retention:
         """Returns whether two times lie in different hours, days or other periods that a rule counts."""
         times, periods = [_local(later), _local(earlier)], dict(self.rules).keys() - {"keep-last"}
         return any(len(indexes_to_keep(times, {rule: 2})) > 1 for rule in periods)
-
-    def giving_way(self, names: Sequence[str]) -> set[str]:
-        """Returns the points that go next for lack of space: every other one, in the order of their ages.
-
-        The newest and the oldest stay, because ransomware fills a storage too.
-        """
-        return set(names[1:-1:2]) if self.gives_way else set()
 
 
 ONE_POINT = Retention.last(1)
@@ -94,7 +102,7 @@ def _local(at: float) -> datetime.datetime:
 def in_disks(config: GuestConfig, job: str) -> list[tree.Snapshot]:
     """Returns the restore points in a guest's own disks that a job's retention covers, the oldest first."""
     snapshots = oldest_first(tree.restore_points(config))
-    return [each for each in snapshots if each.description.strip() == tree.point_note(job, expires=True)]
+    return [each for each in snapshots if job and tree.point_job(each) == job]
 
 
 def dated(snapshots: Iterable[tree.Snapshot]) -> list[Dated]:
@@ -103,12 +111,13 @@ def dated(snapshots: Iterable[tree.Snapshot]) -> list[Dated]:
 
 
 def oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
-    """Sorts snapshots by their times. Within one second, a parent comes before its child."""
+    """Sorts snapshots by their times. A parent comes before its child, whatever the clock has said."""
 
     def age(snapshot: tree.Snapshot) -> tuple[int, int]:
-        ancestors, parent = 0, snapshot.parent
+        ancestors, parent, at = 0, snapshot.parent, snapshot.taken_at
         while parent in snapshots and ancestors < len(snapshots):
+            at = max(at, snapshots[parent].taken_at)
             ancestors, parent = ancestors + 1, snapshots[parent].parent
-        return snapshot.taken_at, ancestors
+        return at, ancestors
 
     return sorted(snapshots.values(), key=age)

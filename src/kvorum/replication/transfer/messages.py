@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from kvorum.replication.records import carried
 from kvorum.replication.records.replica import Labels, Replica
 from kvorum.storage.model import Stamp
 
@@ -44,6 +45,12 @@ class Snapshots(msgspec.Struct, frozen=True, kw_only=True):
     """The result of ``carried.wanted``. The replica loses all other snapshots."""
     are_sent: bool = False
     """Whether the source sends the missing ones. It then enlarges their volumes itself."""
+
+    def lacking(self, replica: Replica) -> dict[str, set[str]]:
+        """Returns the snapshots that the source will send to existing volumes of disks, by key."""
+        keys = self.wanted.keys() & replica.volumes.keys() if self.are_sent else set()
+        missing = {key: carried.missing(replica, replica.volumes[key][0], self.wanted[key]) for key in keys}
+        return {key: names for key, names in missing.items() if names}
 
 
 NO_SNAPSHOTS = Snapshots()

@@ -25,7 +25,7 @@ from kvorum.operations.snapshots.states import copy_snapshots, open_state
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.contents import identity, read_shared_storages, uuid_of
-from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica
+from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica
 from kvorum.replication.transfer.replicas import name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver
@@ -131,7 +131,7 @@ class NewReplica:
             self._record,
             volumes={key: (volume, await self._volumes.size(volume)) for key, volume in new.items()},
             all_volumes=tuple(dict.fromkeys((*renamed.values(), *held))),
-            points=(*(point_of(each, renamed) for each in earlier), last),
+            points=(*(point_of(each, renamed, self._record.job) for each in earlier), last),
             snapshots={volume: labels for volume, labels in held.items() if labels},
             kept=tuple(volume for volume in held if volume not in reused),
             lent=True,
@@ -219,12 +219,14 @@ def has_snapshots(storages: Storages, volume: VolumeId) -> bool:
     return kind.format(volume) in kind.capabilities.snapshots
 
 
-def point_of(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:
-    """Returns a restore point that lies in a guest's disks, with the volumes that ``renamed`` gives them."""
+def point_of(snapshot: tree.Snapshot, renamed: Mapping[str, str], job: str) -> Point:
+    """Returns a restore point in a guest's disks as one of the replica ``job``, with ``renamed`` volumes."""
+    made_by = tree.point_job(snapshot) or NO_JOB
     settings = {key: value for key, value in snapshot.settings.items() if key not in ("parent", "snaptime")}
     return Point(
         id=snapshot.name.removeprefix(PREFIX),
         at=snapshot.taken_at,
         disks={key: renamed[disk.file] for key, disk in snapshot.disks.items() if disk.file in renamed},
         config="".join(f"{key}: {value}\n" for key, value in settings.items()),
+        job="" if made_by == job else made_by,
     )

@@ -24,6 +24,7 @@ from kvorum.core.reconciler import Signal
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.keep import rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.keep.replicas import NO_HOLDS, Holds
 from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
@@ -244,7 +245,7 @@ class Replicas:
             stored.detoured
             or stored.draft
             or carried.pruned(stored, snapshots.wanted, disks) != stored
-            or _lacking(stored, snapshots)
+            or snapshots.lacking(stored)
             or self._moved(stored, disks)
         ):
             return False
@@ -279,7 +280,7 @@ class Replicas:
             self._tidied.discard(job)
         if job not in self._tidied:
             replica = await self._tidy(replica)
-        lacking = _lacking(replica, snapshots)
+        lacking = snapshots.lacking(replica)
         fresh = core.outdated(replica, sizes) | self._moved(replica, disks)
         for key, wanted in lacking.items():
             volume = replica.volumes[key][0]
@@ -445,7 +446,7 @@ class Replicas:
 
     async def complete(
         self, job: str, point: Point, keep: Retention = ONE_POINT, open_volumes: OpenVolumes | None = None, *,
-        defers: bool = False, is_short: bool = False,
+        defers: bool = False, is_short: bool = False, holds: Holds = NO_HOLDS, given_up: Permit = NOTHING,
     ) -> Replica:  # fmt: skip
         """Make a restore point from the current content of a job's replica.
 
@@ -460,7 +461,8 @@ class Replicas:
         held = [id for job_id, id in self._readers if job_id == job]
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
-        after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
+        point = msgspec.structs.replace(point, ids=ids, stamps=stamps)
+        after = core.completed(replica, point, keep, held, holds, given_up)
         permit = core.expired(replica, after, held)
         if is_short:
             thinned = core.thinned(after, keep, held, point.at)
@@ -491,9 +493,9 @@ class Replicas:
         return after
 
     async def give_way(self, replica: Replica, keep: Retention) -> int:
-        """Remove middle restore points from closed volumes. Returns their number. Raises ``KvorumError``."""
+        """Remove undo or middle points from closed volumes. Returns their number. Raises ``KvorumError``."""
         held = [id for job, id in self._readers if job == replica.job]
-        if (after := core.thinned(replica, keep, held, time.time())) != replica:
+        if (after := core.thinned(replica, keep, held, time.time(), is_full=True)) != replica:
             self._tidied.discard(replica.job)
             await self._write(after, core.giving_way(replica, after, held))
             await self._tidy(after)
@@ -658,12 +660,12 @@ class Replicas:
         if (replica := await self.current(job)) is not None:
             await self._write(msgspec.structs.replace(replica, abandoned=True))
 
-    async def set_aside(self, job: str) -> str:
-        """Give a replica an unused job id, so that its job neither updates nor removes it.
+    async def set_aside(self, job: str, rest: Replica | None = None, permit: Permit = NOTHING) -> str:
+        """Give a replica, or the ``rest`` of it, an unused job id, so that its job leaves it alone.
 
         Returns the new id, or "" if the job has no restore point here. Raises ``KvorumError``.
         """
-        replica = await self.current(job)
+        replica = rest or await self.current(job)
         if replica is None or not replica.points:
             return ""
         taken = {each.job for each in await asyncio.to_thread(self.of, replica.vmid)}
@@ -671,7 +673,10 @@ class Replicas:
         id = next(each for each in ids if each not in taken)
         aside = msgspec.structs.replace(replica, job=id, abandoned=True)
         await durable.in_thread(
-            self.indexes.edit, replica.vmid, lambda index: index.with_replica(aside).without_replica(job)
+            self.indexes.edit,
+            replica.vmid,
+            lambda index: index.with_replica(aside).without_replica(job),
+            permit,
         )
         self._tidied.discard(job)
         self.changed.notify()
@@ -775,13 +780,6 @@ def _check_sealed(replica: Replica) -> Replica:
 
 def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
     return {key: disk.size for key, disk in disks.items()}
-
-
-def _lacking(replica: Replica, snapshots: Snapshots) -> dict[str, set[str]]:
-    """Returns the snapshots that the source will send to existing volumes of disks, by key."""
-    keys = snapshots.wanted.keys() & replica.volumes.keys() if snapshots.are_sent else set()
-    missing = {key: carried.missing(replica, replica.volumes[key][0], snapshots.wanted[key]) for key in keys}
-    return {key: names for key, names in missing.items() if names}
 
 
 def _is_same_guest(stored: Replica, blank: Replica) -> bool:

@@ -147,7 +147,7 @@ class Sender:
 
     async def make_room(self, job: Job) -> int:
         """Have restore points give way for a run that does not fit. Returns their number."""
-        if job.retention.gives_way and job.id not in self._kept:
+        if job.id not in self._kept:
             with contextlib.suppress(KvorumError):  # the run's own error says more
                 return msgspec.convert(await self.call(job, "give-way"), int)
         return 0

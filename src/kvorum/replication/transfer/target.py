@@ -31,9 +31,10 @@ from kvorum.operations.migration import network
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.qemu import sync_nodes as session_nodes
 from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
-from kvorum.replication.records import failover, primary
+from kvorum.replication.records import primary
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs
+from kvorum.replication.records.holds import ReplicaHolds
 from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.records.record import Record, Role
 from kvorum.replication.records.replica import PREFIX, Draft, Point, Replica, detoured, renewed
@@ -131,6 +132,7 @@ class Receiver:
         after_run: Callable[[Request], Awaitable[None]],
     ) -> None:
         self.replicas = replicas
+        self.holds = ReplicaHolds(store)
         self.renames = renames
         self.names = DiskNames(storages, replicas, renames, sessions.renaming)
         self.sessions = sessions
@@ -563,10 +565,18 @@ class Receiver:
                 session=ended,
                 state=request.state,
             )
-            short = keep.gives_way and await is_short(self._storages, (await self.replica(job)).all_volumes)
+            before = await self.replica(job)
+            short = keep.gives_way and await is_short(self._storages, before.all_volumes)
             with self.replicas.holding(job, keep_point) if keep_point else contextlib.nullcontext():
                 replica = await self.replicas.complete(
-                    job, new, keep, await self._in_use(job), defers=defers, is_short=short
+                    job,
+                    new,
+                    keep,
+                    await self._in_use(job),
+                    defers=defers,
+                    is_short=short,
+                    holds=self.holds.of(before),
+                    given_up=self.holds.given_up,
                 )
         except BaseException:
             try:
@@ -594,7 +604,7 @@ class Receiver:
             if not await self.is_intact(job):
                 return False
             replica, disks = await self.replica(job), {disk.key: disk for disk in request.disks}
-            after = renewed(replica, point, at, config, keep)
+            after = renewed(replica, point, at, config, keep, self.holds.of(replica))
             if after is None or request.run != point or primary.is_unique(self._store, replica):
                 return False
             return await self.replicas.renew(after, disks, request.snapshots)
@@ -646,22 +656,12 @@ class Receiver:
         if (replica := await self.replicas.current(job)) is None:
             return
         if disks := primary.taken_from(self._store, replica):
-            points = tuple(point for point in replica.points if not self._is_guests(replica.vmid, point))
+            points = primary.points_not_taken(self._store, replica)
             await durable.in_thread(
                 self.replicas.register, msgspec.structs.replace(replica, points=points), permit
             )
         await self.replicas.remove(job, permit, keeping=disks)
         await self.sessions.stop(job)  # removes the overlays that could not be merged
-
-    def _is_guests(self, vmid: int, point: Point) -> bool:
-        """Returns whether a guest has a point as a snapshot here, or had it when it failed over from here."""
-        store = self._store
-        left = (each for each in failover.of(store, vmid) if each.source == store.node)
-        if any(point.snapshot in each.stale_snapshots for each in left):
-            return True
-        file = Registry(store).find_file(vmid)
-        is_primary = primary.node_of(store, vmid) == store.node
-        return file is not None and is_primary and f"[{point.snapshot}]" in file.text
 
     async def release_promoted(self, vmid: int) -> None:
         """Drop the records of a guest's promoted replicas, unless the guest is here. Raises ``KvorumError``.

@@ -1,0 +1,135 @@
+"""Tests that replicas and kept disks stay as promised: through a failover, a rescue and a job's deletion."""
+
+import time
+
+from guest_copies import LOCAL, OFF, copies, power
+from three_nodes import until
+
+from kvorum.keep.replicas import NO_HOLDS
+from kvorum.replication.copies.stray_points import StrayPoints
+from kvorum.replication.records.config import jobs
+from kvorum.replication.records.holds import ReplicaHolds
+from kvorum.replication.records.retention import in_disks
+from kvorum.store import rescue_marker
+
+GO_BACK = "/kvorum/guests/100/go-back"
+
+
+async def add_job(cluster, number, target, rules):
+    job = {"id": f"100-{number}", "target": target, "schedule": "2099-1-1", "prune-points": rules}
+    await cluster.call("POST", "/cluster/replication", job)
+
+
+async def point_with(cluster, byte, number=0):
+    """Returns the id of a new replica that has ``byte``."""
+    await cluster.write(100, byte)
+    await cluster.run_replication(100, number)
+    return (await cluster.replicas(f"100-{number}"))[0]["copy"]
+
+
+async def listed(cluster):
+    entries = (await cluster.call("GET", "/kvorum/guests/100/timeline", {"backups": 0}))["entries"]
+    return {each["id"] for each in entries}
+
+
+async def byte_in(cluster, copy, key="scsi0"):
+    newid = int(await cluster.call("GET", "/cluster/nextid"))
+    await cluster.run("POST", "/kvorum/copies/100/clone", {"copy": copy, "newid": newid})
+    return cluster.read(newid, key)
+
+
+async def migrate(cluster, target, **options):
+    options = {"target": target, "online": 1, "with-local-disks": 1, **options}
+    return await cluster.run("POST", f"{cluster.vm(100)}/migrate", options)
+
+
+async def sweep(cluster):
+    for node in cluster.nodes.values():
+        await node.service(StrayPoints).sweep()
+
+
+async def go_back(cluster, state, **wishes):
+    plan = await cluster.call("GET", GO_BACK, {"state": state, **wishes})
+    await cluster.run("POST", GO_BACK, {"state": state, "digest": plan["digest"], **wishes})
+    return [each["code"] for each in plan["effects"]]
+
+
+async def test_a_failover_keeps_the_history_of_another_job_until_its_rules_end_it(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=4")
+    await add_job(cluster, 1, "n3", "keep-last=1")
+    first, second = await point_with(cluster, 1), await point_with(cluster, 2)
+    await migrate(cluster, "n2")
+    await point_with(cluster, 3)
+    await point_with(cluster, 3, number=1)
+    await cluster["n2"].kill()
+    await cluster.take_over("n3", "100-1")
+    await cluster["n2"].boot()
+    await power(cluster, "start")
+    for byte in (4, 5):
+        await point_with(cluster, byte, number=1)
+        await sweep(cluster)
+    assert [await byte_in(cluster, each) for each in (first, second)] == [1, 2]
+
+    await point_with(cluster, 6)
+    await point_with(cluster, 7)
+    await sweep(cluster)
+    await point_with(cluster, 8, number=1)
+    assert await listed(cluster) & {first, second} == {second}
+    await migrate(cluster, "n2")
+    await point_with(cluster, 9, number=1)
+    assert [each.point for each in in_disks(cluster.config(100), "100-0")] == [second]
+    await go_back(cluster, second, start=0)
+    assert cluster.read(100) == 2
+
+
+async def test_the_disks_stay_if_a_plan_has_said_so(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    await cluster["n1"].kill()
+    assert "kept-on-node" in await go_back(cluster, (await cluster.replicas())[0]["copy"], start=0, **OFF)
+    await cluster["n1"].boot()
+    for _ in range(2):
+        await cluster.run_replication(100)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    assert "remark" not in state
+
+
+async def test_the_state_that_is_kept_for_a_day_outlasts_its_job_for_that_day(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    point = await point_with(cluster, 1)
+    await cluster.write(100, 2)
+    assert "kept-as-replica" in await go_back(cluster, point, start=0)
+    await cluster.call("DELETE", "/cluster/replication/100-0")
+    await until(lambda: not jobs(cluster.store))
+    (row,) = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n2"]
+    await sweep(cluster)
+    assert row["remark"] == "undo" and await byte_in(cluster, row["copy"]) == 2
+    cluster.patch.setattr("kvorum.keep.replicas.undoes", lambda *_: False)  # as after a jump of the clock
+    await sweep(cluster)
+    assert row["copy"] in await listed(cluster)
+    cluster.patch.setattr(ReplicaHolds, "of", lambda *_: NO_HOLDS)
+    await sweep(cluster)
+    assert [name for name in cluster["n2"].images() if name.startswith("vm-100-")] == []
+
+
+async def test_nothing_from_before_a_rescue_expires_until_the_other_nodes_are_back(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=2")
+    in_guest = await point_with(cluster, 1)
+    await migrate(cluster, "n2")
+    in_replica = await point_with(cluster, 2)
+    await cluster["n3"].kill()
+    await cluster.store.write(rescue_marker.FILE.format(node="n3"), f"{int(time.time()) + 1}\n")
+    for byte in (3, 4):
+        await point_with(cluster, byte)
+    await migrate(cluster, "n1")
+    assert await listed(cluster) >= {in_guest, in_replica}
+    await cluster["n3"].boot()
+    await point_with(cluster, 5)
+    assert not await listed(cluster) & {in_guest, in_replica}
