@@ -136,6 +136,11 @@ def of_settings(archives: Mapping[str, int], rules: Rules, now: float, rescue: i
     return Permit(Thing.of_volume(name) for name in names if name not in kept and archives[name] > rescue)
 
 
+def garbage(unneeded: Iterable[Thing], listed: Iterable[Thing], *, is_complete: bool) -> Permit:
+    """Permits a repository's snapshots that no listed backup needs. An incomplete listing has no garbage."""
+    return Permit({*unneeded} - {*listed} if is_complete else ())
+
+
 def _with_record(copy: Copy, marked: Copy | None) -> Copy:
     if copy.owner is not None or marked is None:
         return copy

@@ -30,7 +30,7 @@ from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, Row
 from kvorum.storage.kinds.pbs.server import Action, Client, Server
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, RepositoryLocked
+from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, ListingIncomplete, RepositoryLocked
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
 T = TypeVar("T")
@@ -187,7 +187,7 @@ class _Repository(Shelf):
             parts |= keep_rules.parts_of(permit, Thing.of_volume(name), self.kind.things(found))
             ids += found
         if ids:
-            with contextlib.suppress(RepositoryLocked):  # another node is writing; the next job removes them
+            with contextlib.suppress(RepositoryLocked, ListingIncomplete):  # a later job removes them
                 await self.kind.forget(ids, parts)
 
     async def _dump(self, snapshot: str) -> bytes:

@@ -210,6 +210,19 @@ async def test_known_damage_in_the_repository_fails_the_backup_before_anything_i
     await vault.check(*first)
 
 
+async def test_backups_and_restores_go_on_while_a_record_is_unreadable_and_nothing_is_pruned(vault):
+    first = await vault.save(protected=True)
+    record = vault.path / "snapshots" / (await vault.kind.catalog()).backups[0].records[0]
+    intact = record.read_bytes()
+    record.write_bytes(intact[:40] + bytes([intact[40] ^ 1]) + intact[41:])
+    shutil.rmtree(Path(vault.kind.repository.folder, "cache"))
+    await vault.save(**{"prune-backups": "keep-last=1"})
+    await vault.check(*await vault.save(**{"prune-backups": "keep-last=1"}))
+    record.write_bytes(intact)
+    assert [bool(each.protected) for each in await vault.volumes()] == [True, False, False]
+    await vault.check(*first)
+
+
 async def test_a_backup_of_another_node_delays_only_the_freeing_of_space(vault):
     vault.write_while_off(os.urandom(8 * MIB))
     await vault.save()

@@ -41,6 +41,6 @@ async def repair_repository(ctx: Context, p: RepairParameters) -> Work:
         raise ParameterError({"storage": f"'{p.storage}' is append-only; {advice}"})
 
     async def run(log: TaskLog) -> None:
-        log.line(result(await kind.run_with_watchdog(repair(kind.repository, log.line))))
+        log.line(result(await kind.run_with_watchdog(repair(kind, log.line))))
 
     return Work("repair", p.storage, run)

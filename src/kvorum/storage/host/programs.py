@@ -42,6 +42,13 @@ def run(
     ``stdin`` is sent to the program's standard input, and ``environment`` is added to its environment.
     Raises ``ProgramMissing``, ``ProgramFailed`` and ``ProgramTimedOut``.
     """
+    return result_of(command, deadline_s, stdin, environment).output
+
+
+def result_of(
+    command: Sequence[str], deadline_s: float, stdin: str = "", environment: Mapping[str, str] | None = None
+) -> programs.Result:
+    """Like ``run``, for a caller that also needs the warnings of a program that has succeeded."""
     env = programs.in_english(**environment or {})
     try:
         result = programs.run_blocking(command, deadline_s, stdin.encode("utf-8", "replace"), env=env)
@@ -61,4 +68,4 @@ def run(
         failure = ProgramFailed(lines[-1] if lines else f"'{command[0]}' ended with {result.status}")
         failure.errors = result.errors
         raise failure
-    return result.output
+    return result

@@ -9,6 +9,9 @@ Adding a snapshot works even while other nodes write their backups.
 
 No added snapshot hides a backup, because an intruder can add any snapshot on an append-only server.
 
+Before a repair sets an unreadable snapshot aside, it adds a *stand-in* record to each backup that the
+snapshot may have belonged to. A stand-in counts until that snapshot can be read again.
+
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
 
@@ -17,7 +20,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
@@ -29,6 +32,8 @@ from kvorum.storage.model import Made, Verification
 _DATA_PREFIX, _RECORD_PREFIX = "kvorum-data=", "kvorum-record="
 _PART = "-part-"
 _REPAIRED = "repaired"
+_SET_ASIDE_PREFIX = "kvorum-set-aside="
+_STAND_IN = -1
 
 
 class SnapshotRow(msgspec.Struct, frozen=True):
@@ -69,11 +74,16 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     suspects: tuple[str, ...] | None = None
     """``Verification.damaged`` of removed backups, with which this one may share its data."""
     made: Made | None = None
+    lost: tuple[str, ...] | None = None
+    """In a stand-in, the ids of the unreadable snapshots."""
 
     @property
     def tag(self) -> str:
         """The record as a restic tag. It is percent-encoded, because tags can't contain commas."""
         return _RECORD_PREFIX + quote(msgspec.json.encode(self), safe="")
+
+
+_Records = Mapping[str, Sequence[tuple[str, Record]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,9 +128,17 @@ class Catalog:
     The data of an interrupted backup is among them once its guest has a newer complete backup.
     """
     parts: tuple[Part, ...] = ()
+    unreadable: tuple[str, ...] = ()
+    """The ids of the snapshots that can't be read, and that no repair has finished setting aside."""
+    unrecorded: tuple[Backup, ...] = ()
+    """While any are unreadable, the data snapshots without a record."""
+    stand_ins: tuple[Record, ...] = ()
+    """The records that a repair must add before it sets the unreadable snapshots aside."""
 
     def without(self, removed: Collection[str]) -> Catalog:
         """Returns the catalog in which the backups with these data snapshots are garbage, unless pinned."""
+        if self.unreadable:
+            return self
         gone = [each for each in self.backups if each.snapshot.id in removed and not each.state.protected]
         left = tuple(each for each in self.backups if each not in gone)
         needed = {id for each in left for id in each.records}
@@ -175,6 +193,20 @@ def part_tags(origin: str, number: int, name: str) -> list[str]:
     return data_tags(f"{origin}{_PART}{number}", name)
 
 
+def set_aside_tag(snapshot: str) -> str:
+    """Returns the tag which says that an unreadable snapshot is gone, and that its data is kept."""
+    return _SET_ASIDE_PREFIX + snapshot
+
+
+class _Id(msgspec.Struct):
+    id: str
+
+
+def ids_of(text: str) -> set[str]:
+    """Returns all ids in the output of ``restic snapshots --json``. Raises ``msgspec.MsgspecError``."""
+    return {row.id for row in msgspec.json.decode(text, type=list[_Id] | None) or ()}
+
+
 def rows_of(text: str) -> list[SnapshotRow]:
     """Parses ``restic snapshots --json``. Raises ``msgspec.MsgspecError``.
 
@@ -188,9 +220,13 @@ def rows_of(text: str) -> list[SnapshotRow]:
     return rows
 
 
-def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
-    """Returns the backups among a repository's snapshots. Of two with one name, the older gets a suffix."""
-    records, all_decoded = _records(snapshots)
+def catalog_of(snapshots: Sequence[SnapshotRow], skipped: Collection[str] = ()) -> Catalog:
+    """Returns the backups among a repository's snapshots. Of two with one name, the older gets a suffix.
+
+    ``skipped`` are the ids of the snapshots that restic could not load.
+    """
+    records, undecoded = _records(snapshots)
+    readable = {row.id for row in snapshots} - undecoded
     backups: dict[str, Backup] = {}
     unfinished: list[tuple[SnapshotRow, str, str, int]] = []
     for snapshot in sorted(snapshots, key=lambda row: (row.time, row.id), reverse=True):
@@ -202,7 +238,7 @@ def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
             continue
         name = f"{name}-{snapshot.id[:8]}" if name in backups else name
         ids = tuple(id for id, _ in records[key])
-        state = _merged(key, records[key])
+        state = _merged(key, records[key], readable)
         if _REPAIRED in snapshot.tags:
             at, text = int(snapshot.time.timestamp()), "some of its pieces are lost"
             lost = Verification(state="failed", time=at, text=text, damaged="")
@@ -213,35 +249,67 @@ def catalog_of(snapshots: Sequence[SnapshotRow]) -> Catalog:
     for snapshot, key, name, vmid in unfinished:
         origin, _, number = key.partition(_PART)
         is_overtaken = vmid in newest and newest[vmid] > snapshot.time
-        if all_decoded and (is_overtaken or (number and name in backups)):
+        if is_overtaken or (number and name in backups):
             garbage.append(snapshot.id)
         elif number.isdecimal():
             parts.append(Part(name, origin, int(number), snapshot.id))
     used = {each.state.key for each in backups.values()}
     for key in sorted(records.keys() - used):  # Kvorum 0.5 forgets the records of a removed backup last
         garbage += [id for id, _ in records[key]] if any(each.removed for _, each in records[key]) else []
-    return Catalog(tuple(reversed(backups.values())), tuple(garbage), tuple(parts))
+    catalog = Catalog(tuple(reversed(backups.values())), tuple(garbage), tuple(parts))
+    tags = {tag for row in snapshots for tag in row.tags}
+    set_aside = {id for pairs in records.values() for _, each in pairs for id in each.lost or ()} - readable
+    if not (unreadable := {*skipped, *undecoded, *(id for id in set_aside if set_aside_tag(id) not in tags)}):
+        return catalog
+    unrecorded = tuple(
+        Backup(name, vmid, row, Record(key=key)) for row, key, name, vmid in unfinished if _PART not in key
+    )
+    catalog = replace(catalog, garbage=(), unreadable=tuple(sorted(unreadable)), unrecorded=unrecorded)
+    return replace(catalog, stand_ins=_stand_ins(catalog, records, tuple(sorted(unreadable - set_aside))))
 
 
-def _records(snapshots: Iterable[SnapshotRow]) -> tuple[dict[str, list[tuple[str, Record]]], bool]:
-    """Returns the records found in the snapshots' tags, and whether every record could be decoded.
+def _stand_ins(catalog: Catalog, records: _Records, lost: tuple[str, ...]) -> tuple[Record, ...]:
+    """Returns a stand-in for each backup to which the ``lost`` snapshots may have belonged.
+
+    A lost last record leaves no gap. So all backups get one, unless the gaps explain the loss.
+    """
+    numbers = {key: {each.number for _, each in pairs if not each.lost} for key, pairs in records.items()}
+    earlier = {key for key, pairs in records.items() if any(each.lost for _, each in pairs)}
+    data = {each.state.key: each for each in (*catalog.backups, *catalog.unrecorded)}
+    gaps = {key for key, own in numbers.items() if key not in data or len(own) <= max(own, default=0)}
+    gaps |= data.keys() - numbers.keys()
+    stand_ins = []
+    for key in sorted(gaps if len(gaps - earlier) == len(lost) else {*gaps, *data}) if lost else ():
+        failed = None
+        if key in data and not numbers.get(key):  # the backup may have been interrupted, or failed its check
+            at = int(data[key].snapshot.time.timestamp())
+            failed = Verification(state="failed", time=at, text="its record is lost", damaged="")
+        stand_ins.append(Record(key=key, number=_STAND_IN, lost=lost, verification=failed))
+    return tuple(stand_ins)
+
+
+def _records(snapshots: Iterable[SnapshotRow]) -> tuple[_Records, set[str]]:
+    """Returns the records found in the snapshots' tags, and the snapshots whose records can't be decoded.
 
     The records are grouped by their backup's key, as pairs of (snapshot id, record).
     """
-    records, all_decoded = defaultdict[str, list[tuple[str, Record]]](list), True
+    records = defaultdict[str, list[tuple[str, Record]]](list)
+    undecoded = set()
     for snapshot in snapshots:
         for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD_PREFIX)):
             try:
                 record = msgspec.json.decode(unquote(tag.removeprefix(_RECORD_PREFIX)), type=Record)
                 records[record.key].append((snapshot.id, record))
             except msgspec.MsgspecError:
-                all_decoded = False
-    return records, all_decoded
+                undecoded.add(snapshot.id)
+    return records, undecoded
 
 
-def _merged(key: str, records: Iterable[tuple[str, Record]]) -> Record:
+def _merged(key: str, records: Iterable[tuple[str, Record]], readable: set[str]) -> Record:
     state = Record(key=key)
     for _, record in sorted(records, key=lambda pair: (pair[1].number, pair[0])):
+        if record.lost and readable.issuperset(record.lost):
+            continue
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
         state = msgspec.structs.replace(state, **changes)
     return state

@@ -9,19 +9,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import math
 import threading
 import time
+from collections.abc import Collection
+from pathlib import Path
 
 import msgspec
 
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, rows_of
+from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, ids_of, rows_of
 from kvorum.storage.kinds.restic.repository import Repository, ResticError
 
 CHECK_EVERY_S = 300.0
 RETRY_EVERY_S = 30.0
 DEADLINE_S = 60.0
+_BROKEN_OFF = ("could not load snapshots", "connection lost", "ssh command exited")
 
 
 class CatalogReader:
@@ -42,7 +46,8 @@ class CatalogReader:
             if self._read_started_at <= called_at:
                 self._read_started_at = time.monotonic()
                 try:
-                    self._result = self._read()
+                    known = self._result.unreadable if isinstance(self._result, Catalog) else ()
+                    self._result = read_catalog(self.repository, known=known)
                 except StorageError as error:
                     self._result = error
             return self._last_result()
@@ -60,6 +65,11 @@ class CatalogReader:
             threading.Thread(target=self._refresh, name="restic", daemon=True).start()
         self._last_result()
 
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the last read has found snapshots that can't be read."""
+        return isinstance(result := self._result, Catalog) and bool(result.unreadable)
+
     def _refresh(self) -> None:
         with contextlib.suppress(StorageError):  # the next check reports it
             self.read()
@@ -71,12 +81,59 @@ class CatalogReader:
             raise result.with_traceback(None)
         return result
 
-    def _read(self) -> Catalog:
-        text = self.repository.run("snapshots", "--json", "--no-lock", deadline_s=DEADLINE_S)
-        try:
-            return catalog_of(rows_of(text))
-        except msgspec.MsgspecError as error:
-            storage = self.repository.storage
-            raise ResticError(
-                f"storage '{storage}': restic's list of snapshots is invalid: {error}"
-            ) from None
+
+def read_catalog(repository: Repository, *options: str, known: Collection[str] = ()) -> Catalog:
+    """Returns a repository's catalog. This call blocks. Raises ``StorageError``.
+
+    ``restic snapshots`` skips what it can't load, warns, and exits with 0. Only after a warning is its list
+    compared with the names of the files. A snapshot counts as unreadable if it fails twice, or is ``known``.
+    """
+    try:
+        text, warnings = _snapshots(repository, options, known)
+        skipped = set[str]()
+        if warnings:
+            files = repository.run("list", "snapshots", "--no-lock", deadline_s=DEADLINE_S).split()
+            skipped = {*files} - ids_of(text)
+        if skipped.difference(known):
+            text, warnings = _snapshots(repository, options, skipped)
+            skipped = {*files} - ids_of(text) if warnings else set()
+            if skipped and not any(id[:8] in line for id in skipped for line in warnings):
+                raise _broken_off(repository, warnings[-1])
+        return catalog_of(rows_of(text), skipped)
+    except msgspec.MsgspecError as error:
+        raise ResticError(
+            f"storage '{repository.storage}': restic's list of snapshots is invalid: {error}"
+        ) from None
+
+
+def _snapshots(
+    repository: Repository, options: Collection[str], doubted: Collection[str]
+) -> tuple[str, list[str]]:
+    # restic 0.14 caches a damaged file, and would never see an intact one that is put back.
+    for id in doubted:
+        for copy in Path(repository.folder, "cache").glob(f"*/snapshots/*/{id}"):
+            with contextlib.suppress(OSError):
+                if not is_intact(copy):
+                    copy.unlink()
+    arguments = ("snapshots", "--json", "--no-lock", *options)
+    text, warnings = repository.run_with_warnings(*arguments, deadline_s=DEADLINE_S)
+    for line in warnings:
+        if any(phrase in line for phrase in _BROKEN_OFF):
+            raise _broken_off(repository, line)
+    return text, warnings
+
+
+def is_intact(path: Path) -> bool:
+    """Returns whether a repository's file is named by the checksum of its content. This call blocks."""
+    try:
+        with path.open("rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest() == path.name
+    except OSError:
+        return False
+
+
+def _broken_off(repository: Repository, warning: str) -> ResticError:
+    return ResticError(
+        f"storage '{repository.storage}': restic could not list all backups: {warning}; check "
+        f"'{repository.address}'"
+    )

@@ -4,6 +4,7 @@ StorageError
 └── ResticError
     ├── RepositoryMissing   there is no repository at the address
     ├── DataMissing         restic refuses to prune, because snapshots need data that is lost
+    ├── ListingIncomplete   nothing is deleted, because some snapshots can't be read
     └── RepositoryLocked    another restic process has locked the repository
 """
 
@@ -15,14 +16,14 @@ import re
 import signal
 import socket
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from urllib.parse import quote
 
 import msgspec
 
 from kvorum.core.connection_errors import login_secrets, without_secrets
-from kvorum.core.programs import STDOUT, Ending, Process
+from kvorum.core.programs import STDOUT, Ending, Process, Result
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
@@ -48,6 +49,10 @@ class RepositoryMissing(ResticError):
 
 class DataMissing(ResticError):
     """Some snapshots need data that the repository has lost, so restic frees no space."""
+
+
+class ListingIncomplete(ResticError):
+    """Some snapshots can't be read. They may be the record or the pin of any backup, so all stays."""
 
 
 class RepositoryLocked(ResticError):
@@ -118,8 +123,17 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
         ``stdin`` is sent to restic's standard input.
         """
+        return self._result(arguments, stdin, deadline_s).output
+
+    def run_with_warnings(self, *arguments: str, deadline_s: float = DEADLINE_S) -> tuple[str, list[str]]:
+        """Like ``run``, but also returns restic's warnings, without what ssh has printed."""
+        result = self._result(arguments, "", deadline_s)
+        lines = (_plain_text(line).strip() for line in self._without_secrets(result.errors).splitlines())
+        return result.output, [line for line in lines if line and not line.startswith("subprocess ")]
+
+    def _result(self, arguments: Sequence[str], stdin: str, deadline_s: float) -> Result:
         try:
-            return programs.run(("restic", *arguments), deadline_s, stdin, self.environment())
+            return programs.result_of(("restic", *arguments), deadline_s, stdin, self.environment())
         except ProgramTimedOut as timeout:
             if causes := re.findall(r"returned error, retrying after \S+ (.*)", timeout.errors):
                 raise self.error(causes[-1]) from None
@@ -197,6 +211,13 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             "mount its disk, or create this directory for a new one" if self.directory else "check its server"
         )
         return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
+
+    def incomplete(self) -> ListingIncomplete:
+        """Returns the error for a deletion in a repository whose listing is incomplete."""
+        return ListingIncomplete(
+            f"storage '{self.storage}' deletes nothing, because some of its records can't be read; run "
+            f"'pvesm repair {self.storage}'"
+        )
 
     def _lost_password(self) -> ResticError:
         return ResticError(

@@ -15,6 +15,7 @@ import msgspec
 from kvorum.core import clock, durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
+from kvorum.keep import backups as keep_backups
 from kvorum.keep import rules
 from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import prune
@@ -212,9 +213,12 @@ class ResticStorage(BackupStorage[Snapshot]):
         if (content and "backup" not in content) or self._is_empty():
             return []
         self._reader.check()  # fail at once if the server is known not to answer
-        backups = self._reader.read().without(self._postponed.ids()).backups
-        own = (backup for backup in backups if vmid in (None, backup.vmid))
-        return [self._volume(backup) for backup in sorted(own, key=lambda backup: backup.name)]
+        catalog = self._reader.read().without(self._postponed.ids())
+        backups = {backup.name: backup for backup in (*catalog.unrecorded, *catalog.backups)}
+        volumes = [self._volume(each) for _, each in sorted(backups.items()) if vmid in (None, each.vmid)]
+        if catalog.unreadable:
+            return [msgspec.structs.replace(each, unreadable="place") for each in volumes]
+        return volumes
 
     def devices_blocking(self, content: str) -> set[str]:
         address = self.entry.options.get("repository", "")
@@ -286,6 +290,8 @@ class ResticStorage(BackupStorage[Snapshot]):
 
     async def _free(self, volume: VolumeId) -> bool:
         catalog = await self.catalog()
+        if catalog.unreadable:
+            raise self.repository.incomplete()
         if (backup := catalog.named(volume.name)) is None:
             return False
         if backup.state.protected:
@@ -308,10 +314,12 @@ class ResticStorage(BackupStorage[Snapshot]):
 
     def _garbage_permit(self, catalog: Catalog) -> Permit:
         listed = self.things(each.snapshot.id for each in catalog.backups)
-        return rules.released(self.things(catalog.garbage), listed=listed)
+        return keep_backups.garbage(self.things(catalog.garbage), listed, is_complete=not catalog.unreadable)
 
     async def forget(self, snapshots: Sequence[str], permit: Permit) -> None:
         """Remove snapshots, whose space the next ``reclaim`` on this node frees. Raises ``StorageError``."""
+        if self._reader.is_incomplete:
+            raise self.repository.incomplete()
         permit.check(*self.things(snapshots))
         with contextlib.suppress(OSError):  # then a later removal frees the space
             await durable.in_thread(durable.write, self._needs_pruning, b"")
@@ -332,6 +340,9 @@ class ResticStorage(BackupStorage[Snapshot]):
         if self.keeps_all or await asyncio.to_thread(self._is_empty):
             return
         catalog = await self.catalog()
+        if catalog.unreadable:
+            log(str(self.repository.incomplete()))
+            return
         garbage = catalog.garbage
         if not (garbage or storage_is_full or await asyncio.to_thread(self._needs_pruning.exists)):
             return
@@ -402,6 +413,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             verification=state.verification,
             identity=state.identity,
             made=state.made,
+            unreadable="record" if state.lost else None,
         )
 
     async def _backup(self, volume: VolumeId) -> Backup:
