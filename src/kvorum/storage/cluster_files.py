@@ -11,7 +11,7 @@ from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missin
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.storage import backup_news, pins, postponed, prune
+from kvorum.storage import backup_news, old_keys, pins, postponed, prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
@@ -90,14 +90,13 @@ def _remove_node(text: str, node: RemovedNode) -> str:
     for entry in StorageConfig.parse(text).entries if new != text else ():
         if entry.id in remaining:
             continue
-        secrets = list(SECRETS)
-        if entry.kind.encrypted and password_of(store, entry.id):
-            secrets.remove("password")
+        permit = old_keys.keep_password(node.edit, entry)
+        if entry.kind.takes_password(entry) and password_of(store, entry.id):
             node.notes.append(
-                f"the password of storage '{entry.id}' stays in /etc/pve/priv/storage, because its backups "
-                "can't be read without it; remove it when you no longer need them"
+                f"the password of storage '{entry.id}' stays in /etc/pve/{keyring.OLD_KEYS}, because its "
+                "backups can't be read without it; adding the repository again uses it"
             )
-        node.edit.add(*drop_passwords(store, entry.id, *secrets))
+        node.edit.add(*drop_passwords(store, entry, permit, *SECRETS))
         (removal := Removal(f"/storage/{entry.id}")).apply(node.edit)
         node.notes.extend(removal.notes)
     return new
@@ -117,7 +116,9 @@ FILES = (
         rename_node=_NODES.rename,
         remove_node=_remove_node,
     ),
-    *map(ClusterFile, (*PASSWORD_FILES, *keyring.FILES, OWN_CONF, CLUSTER_CONF, postponed.FILE)),
+    *map(
+        ClusterFile, (*PASSWORD_FILES, *keyring.FILES, old_keys.FILE, OWN_CONF, CLUSTER_CONF, postponed.FILE)
+    ),
     ClusterFile(
         pins.FILE,
         rename_node=_rename_place,

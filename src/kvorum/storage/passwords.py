@@ -7,6 +7,8 @@ Passwords are never in storage.cfg.
 
 from __future__ import annotations
 
+from kvorum.keep.permit import Permit, Thing
+from kvorum.storage.entry import StorageEntry
 from kvorum.store import Delete, Operation, Store, Write
 
 _FILES = {
@@ -25,7 +27,7 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
 
     A password file normally has a line ``password=…``. Otherwise, the whole first line is the password.
     """
-    for path in _paths(storage, setting):
+    for path in paths_of(storage, setting):
         if (file := store.read(path)) is not None:
             if setting == "keyring":
                 return file.text
@@ -41,25 +43,28 @@ def put_password(
     """Returns the store operations that save a secret of a storage. See ``Secret.bare``."""
     prefix = "" if bare and not password.startswith("password=") else "password="
     text = f"{password.rstrip()}\n" if setting == "keyring" else f"{prefix}{password}\n"
-    return [Write.of(_paths(storage, setting)[-1 if bare and setting == "keyring" else 0], text)]
+    return [Write.of(paths_of(storage, setting)[-1 if bare and setting == "keyring" else 0], text)]
 
 
-def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation]:
+def drop_passwords(store: Store, entry: StorageEntry, permit: Permit, *settings: str) -> list[Operation]:
     """Returns the store operations that remove the storage's passwords named in ``settings``.
 
-    Passwords that are not set are skipped.
+    Passwords that are not set are skipped. One that encrypts the storage's backups needs ``permit``.
     """
-    paths = (path for setting in settings for path in _paths(storage, setting))
+    if "password" in settings and entry.kind.takes_password(entry):
+        permit.check(*map(Thing.of_key, paths_of(entry.id, "password")))
+    paths = (path for setting in settings for path in paths_of(entry.id, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
 
 
 def replace_passwords(
-    store: Store, storage: str, settings: list[str], new: list[Operation]
+    store: Store, entry: StorageEntry, permit: Permit, settings: list[str], new: list[Operation]
 ) -> list[Operation]:
     """Returns ``new`` from ``put_password``, and the removal of all other files of these settings."""
     written = [Delete(each.path) for each in new if isinstance(each, Write)]
-    return [*(each for each in drop_passwords(store, storage, *settings) if each not in written), *new]
+    return [*(each for each in drop_passwords(store, entry, permit, *settings) if each not in written), *new]
 
 
-def _paths(storage: str, setting: str) -> list[str]:
+def paths_of(storage: str, setting: str) -> list[str]:
+    """Returns the files that may hold a secret of a storage."""
     return [path.format(name=storage) for path in _FILES[setting]]

@@ -12,14 +12,16 @@ from permits import ANYTHING
 from restic_repository import PASSWORD, create_repository, lock, needs_restic
 from storage_api import World
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageError
+from kvorum.keep.permit import NOTHING, NotPermitted
+from kvorum.storage import StorageError, old_keys
+from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.restic import reader, storage
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.model import Verification
-from kvorum.storage.passwords import put_password
+from kvorum.storage.passwords import drop_passwords, password_of, put_password
 
 pytestmark = needs_restic
 VOLUME = VolumeId("vault", "backup/vzdump-qemu-100-2026_03_13-21_00_04.restic")
@@ -73,6 +75,27 @@ async def test_a_wrong_change_keeps_the_settings_and_the_password(world, kind, c
         await world.call("PUT", "/storage/vault", change)
     assert cause in f"{raised.value} {vars(raised.value)}"
     assert (world.text("storage.cfg"), world.text("priv/storage/vault.pw")) == before
+
+
+async def test_a_repository_that_is_added_again_gets_its_password_back(world, kind, tmp_path):
+    await world.call("DELETE", "/storage/vault")
+    params = {"type": "restic", "storage": "again"}
+    with pytest.raises(ParameterError):
+        await world.call("POST", "/storage", params | {"repository": str(tmp_path / "another")})
+    await world.call("POST", "/storage", params | {"repository": f"{tmp_path}/vault/"})
+    assert password_of(world.store, "again") == PASSWORD and await world.storages.content("again") == []
+
+
+async def test_no_command_loses_a_password(world, tmp_path):
+    await world.store.transact(put_password("vault", "left behind"), who="root@pam")
+    await add(world, tmp_path / "vault", disable="1")
+    await world.call("PUT", "/storage/vault", {"password": "the second"})
+    with pytest.raises(NotPermitted):
+        drop_passwords(world.store, world.storages.config().get("vault"), NOTHING, "password")
+    await world.call("DELETE", "/storage/vault")
+    kept = "".join(keyring.saved(world.store).values())
+    assert all(password in kept for password in ("left behind", PASSWORD, "the second"))
+    assert old_keys.newest(world.store, f"restic:{tmp_path}/vault").password == "the second"
 
 
 async def test_the_state_follows_a_changed_password(world, kind):

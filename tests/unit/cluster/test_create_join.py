@@ -33,7 +33,7 @@ from kvorum.corosync import ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.kinds.pbs import keyring
-from kvorum.storage.passwords import drop_passwords, password_of, put_password
+from kvorum.storage.passwords import password_of, put_password
 from kvorum.store import Delete, Edit, Member, Membership
 
 TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
@@ -205,7 +205,7 @@ async def test_a_storage_that_comes_with_a_joining_node_keeps_its_secrets(
 
     async def the_clusters_files_arrive() -> None:
         await store.write("storage.cfg", f"{both}\n{own_storage}\tnodes n1\n")
-        await store.transact([*drop_passwords(store, "own", "password"), *put_password("both", "theirs")])
+        await store.transact([Delete("priv/storage/own.pw"), *put_password("both", "theirs")])
         await store.transact([Delete(key)])
 
     monkeypatch.setattr(host, "start_corosync", the_clusters_files_arrive)

@@ -83,6 +83,7 @@ priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid} backup-re
 backup-owners.json
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc
+priv/storage/old-keys/{name}.json
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 priv/ceph/{name}.secret

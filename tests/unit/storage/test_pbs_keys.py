@@ -39,7 +39,7 @@ async def ask(world, verb, path, parameters=None):
 
 
 def secrets_in(store):
-    return {KeyFile.parse(text).data for text in keyring.saved(store).values()}
+    return {KeyFile.parse(text).data for path, text in keyring.saved(store).items() if path.endswith(".enc")}
 
 
 async def test_a_generated_key_is_shown_once_and_no_command_loses_a_key(world, server):
@@ -70,15 +70,28 @@ async def test_a_generated_key_is_shown_once_and_no_command_loses_a_key(world, s
         assert ("encryption-key" in world.text("storage.cfg")) == (world.text(FILE) is not None)
         assert known <= (known := secrets_in(world.store))
     await ask(world, "POST", "/storage", server.settings(storage="other"))
+    await ask(world, "PUT", "/storage/other", {"delete": "encryption-key"})
     found = world.storages.get("other").keyring
     assert (
         len(known) == 5 and {key.secret for key in found.trust_at(1).keys} == known and found.present is None
     )
 
 
+async def test_a_datastore_that_is_added_again_gets_its_key_back_under_any_name(world, server):
+    await ask(world, "POST", "/storage", server.settings(**{"encryption-key": key_file(A)}))
+    await ask(world, "DELETE", "/storage/pbs")
+    added = await ask(world, "POST", "/storage", server.settings(storage="again"))
+    assert world.storages.get("again").keyring.present.key.secret == A
+    assert "config" not in added.result and any("uses the encryption key" in w for w in added.warnings)
+    await ask(world, "DELETE", "/storage/again")
+    await ask(world, "POST", "/storage", server.settings(**{"encryption-key": key_file(B)}))
+    assert world.storages.get("pbs").keyring.present.key.secret == B
+
+
 async def test_a_storage_that_is_added_again_without_its_key_says_so(world, server):
     assert not (await ask(world, "POST", "/storage", server.settings())).warnings
     await ask(world, "PUT", "/storage/pbs", {"encryption-key": key_file(A)})
+    await ask(world, "PUT", "/storage/pbs", {"delete": "encryption-key"})
     await ask(world, "DELETE", "/storage/pbs")
     (warning,) = (await ask(world, "POST", "/storage", server.settings())).warnings
     assert "are not encrypted" in warning

@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.storage import old_keys
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.keys import KEY_BYTES, KeyFile, parse_master_key
@@ -31,6 +32,8 @@ class KeyChange:
     key: KeyFile | None = None
     is_generated: bool = False
     master_pem: str = ""
+    kept: str = ""
+    """The new path of the key that has gone out of use, after ``apply``."""
     warnings: list[str] = field(default_factory=list)
     """What to tell the user, after ``apply``."""
 
@@ -74,6 +77,7 @@ class KeyChange:
             self.warnings.append(CodedWarning(text, ErrorCode.KEY_TO_SAVE.cause(file=file)))
         elif KEY in self.deleted:
             kept = keyring.retire(edit, storage, now)
+        self.kept = kept
         if kept:
             file = f"/etc/pve/{kept}"
             text = f"the previous encryption key is now in {file}, where restores find it; keep your copy too"
@@ -88,6 +92,23 @@ def key_in_place(store: Store, entry: StorageEntry) -> dict[str, str]:
     """Returns the parameter for a key file that is already there for a new storage, which then uses it."""
     file = store.read(keyring.KEY_FILE.format(name=entry.id)) if entry.kind is PbsStorage else None
     return {KEY: file.text} if file is not None else {}
+
+
+def earlier_keys(store: Store, entry: StorageEntry) -> dict[str, str]:
+    """Returns the parameters for the keys that a removed storage had on the same datastore."""
+    kept = old_keys.newest(store, old_keys.place_of(entry))
+    if not kept.key_file or (file := store.read(kept.key_file)) is None:
+        return {}
+    return {KEY: file.text, MASTER_KEY: kept.master_pem}
+
+
+def retire_keys(edit: Edit, entry: StorageEntry, keys: KeyChange) -> None:
+    """Apply the change for a removed storage, and note to which datastore its keys belong."""
+    master_pem = edit.text(keyring.MASTER_FILE.format(name=entry.id))
+    keys.apply(edit)
+    if keys.kept:
+        kept = old_keys.Kept(place=old_keys.place_of(entry), key_file=keys.kept, master_pem=master_pem)
+        old_keys.add(edit, entry.id, kept)
 
 
 def plain_again(store: Store, entry: StorageEntry) -> list[str]:

@@ -34,7 +34,8 @@ from kvorum.interface import (
     split_list,
 )
 from kvorum.interface.result_schema import Marked
-from kvorum.storage import named_by
+from kvorum.keep.permit import NOTHING
+from kvorum.storage import named_by, old_keys
 from kvorum.storage.config import (
     COMMON_KEYS,
     CONTENT_TYPES,
@@ -45,8 +46,17 @@ from kvorum.storage.config import (
 from kvorum.storage.descriptions import option_groups
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.pbs.keyring import OLD_KEYS
+from kvorum.storage.kinds.pbs.settings import KEY
 from kvorum.storage.kinds.registry import KINDS, all_settings, entry_of
-from kvorum.storage.methods.encryption import KEYS, KeyChange, key_in_place, plain_again
+from kvorum.storage.methods.encryption import (
+    KEYS,
+    KeyChange,
+    earlier_keys,
+    key_in_place,
+    plain_again,
+    retire_keys,
+)
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,
@@ -297,22 +307,30 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     old.add(entry)  # refuses invalid settings before the passwords are tried
     if conflict := next(filter(None, (entry.kind.conflict(entry, other) for other in old.entries)), ""):
         raise StorageError(conflict)
-    secret_operations = _secret_operations(entry, p.secrets())
-    _check_password(entry, p.password or "")
-    keys = KeyChange.of(entry, key_in_place(ctx.store, entry) | given)
+    secrets = _with_earlier_password(ctx, entry, p.secrets())
+    secret_operations = _secret_operations(entry, secrets)
+    _check_password(entry, secrets.get("password", ""))
+    given = key_in_place(ctx.store, entry) | given
+    earlier = {} if KEY in given else earlier_keys(ctx.store, entry)
+    keys = KeyChange.of(entry, earlier | given)
     await storages.set_up(entry)
-    await storages.try_secrets(entry, p.secrets(), is_new=True)
+    await storages.try_secrets(entry, secrets, is_new=True)
+
+    def add_more(edit: Edit) -> None:
+        if (left := password_of(ctx.store, entry.id)) and secrets.get("password", left) != left:
+            old_keys.add(edit, entry.id, old_keys.Kept(password=left))  # it may open a removed repository
+        keys.apply(edit)
 
     async def save() -> None:
         await storages.change(
             lambda config: config.add(entry_of(p.type, p.storage, options | keys.options)),
             who=ctx.identity.name,
             extra_operations=lambda: secret_operations,
-            extra_edit=keys.apply,
+            extra_edit=add_more,
         )
 
     if entry.available_on(node := ctx.store.node):
-        async with storages.testing(entry, p.secrets()) as failure:
+        async with storages.testing(entry, secrets) as failure:
             if failure:
                 ctx.warnings.append(_judge_failure(entry, node, failure, must_work=bool(p.must_work)))
             await save()
@@ -326,6 +344,9 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
         named_by.warnings(ctx, p.storage, "they now get the volumes with those names from the new storage")
     )
     ctx.warnings.extend((*ignored_settings(options, _SETTINGS).values(), *keys.warnings))
+    if earlier or secrets != p.secrets():
+        what = "encryption key" if earlier else "password"
+        ctx.warnings.append(f"storage '{entry.id}' uses the {what} that its backups had before its removal")
     ctx.warnings.extend(plain_again(ctx.store, entry))
     return _stored(entry, keys)
 
@@ -382,12 +403,18 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
     ]
     require_again(_destination(old.get(p.storage)), _destination(entry), kept, by_root=ctx.identity.is_root)
     await storages.try_secrets(entry, p.secrets(), is_new=False)
+
+    def change_more(edit: Edit) -> None:
+        is_replaced = "password" in dropped_secrets
+        permit = old_keys.keep_password(edit, before) if is_replaced else NOTHING
+        edit.add(*replace_passwords(ctx.store, before, permit, dropped_secrets, new_secrets))
+        keys.apply(edit)
+
     await storages.change(
         change,
         who=ctx.identity.name,
         digest=p.digest or "",
-        extra_operations=lambda: replace_passwords(ctx.store, p.storage, dropped_secrets, new_secrets),
-        extra_edit=keys.apply,
+        extra_edit=change_more,
     )
     ctx.warnings.extend((*ignored_settings(changes, _SETTINGS).values(), *keys.warnings))
     return _stored(entry, keys)
@@ -401,21 +428,28 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
     commands=(Command("pvesm remove", "storage"),),
 )
 async def delete(ctx: Context, p: StoragePath) -> None:
-    """Remove a storage, its saved passwords and the permissions on it. Its data and encryption key stay."""
+    """Remove a storage, its logins and the permissions on it. Its data, and what decrypts that, stay."""
+    entry = ctx.service(Storages).config().get(p.storage)
+    has_password = entry.kind.takes_password(entry) and password_of(ctx.store, p.storage)
     removal, keys = objects.Removal(f"/storage/{p.storage}"), KeyChange(p.storage, deleted=KEYS)
 
     def remove_more(edit: Edit) -> None:
         removal.apply(edit)
-        keys.apply(edit)
+        edit.add(*drop_passwords(ctx.store, entry, old_keys.keep_password(edit, entry), *SECRETS))
+        retire_keys(edit, entry, keys)
 
     ctx.service(Storages).volumes.check_storage_unfrozen(p.storage)
     await ctx.service(Storages).change(
         lambda config: config.remove(p.storage),
         who=ctx.identity.name,
-        extra_operations=lambda: drop_passwords(ctx.store, p.storage, *SECRETS),
         extra_edit=remove_more,
     )
     ctx.warnings.extend(keys.warnings)
+    if has_password:
+        ctx.warnings.append(
+            f"the password of storage '{p.storage}' stays in /etc/pve/{OLD_KEYS}; adding the repository "
+            "again uses it"
+        )
     removal.warn(ctx)
     ctx.warnings.extend(named_by.removal_warnings(ctx, p.storage))
     await _warn_of_copies(ctx, p.storage)
@@ -548,6 +582,14 @@ def _unexpected_secret_error(name: str) -> ParameterError:
         if secret.key == name
     ]
     return ParameterError({name: f"only {' and '.join(descriptions)} can have a {name}"})
+
+
+def _with_earlier_password(ctx: Context, entry: StorageEntry, secrets: dict[str, str]) -> dict[str, str]:
+    """Returns a new storage's secrets. Without a password, its repository gets the one that it had before."""
+    if secrets.get("password") or not entry.kind.takes_password(entry):
+        return secrets
+    password = old_keys.newest(ctx.store, old_keys.place_of(entry)).password
+    return {**secrets, "password": password} if password else secrets
 
 
 def _check_password(entry: StorageEntry, password: str) -> None:

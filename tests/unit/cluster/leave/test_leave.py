@@ -26,6 +26,7 @@ from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.corosync.configuration import new_cluster
 from kvorum.interface import Context
 from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.storage import old_keys
 from kvorum.store import Delete, Member, Membership
 
 N1 = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})
@@ -192,7 +193,8 @@ async def test_the_password_of_a_removed_storage_is_deleted_unless_it_decrypts_b
     for name in ("own.pw", "both.pw", "vault.pw", "vault.login"):
         await store.write(f"priv/storage/{name}", "password=x\n")
     done = await remove(store, CLUSTER_FILES, "n3", "root@pam")
-    assert sorted(store.names("priv/storage")) == ["both.pw", "vault.pw"]
+    assert sorted(store.names("priv/storage")) == ["both.pw", "old-keys"]
+    assert old_keys.newest(store, "restic:/r").password == "x"
     assert done is not None and any("the password of storage 'vault' stays" in note for note in done.notes)
 
 
