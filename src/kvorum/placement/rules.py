@@ -3,7 +3,7 @@
 Three rules hold for every finding:
 
 - Only a known fact is an obstacle. A fact that the caller does not know goes to ``Verdict.unknown``.
-- A migration loses nothing but the restore points that the target's storage can't hold. It is refused for
+- A migration leaves behind only the restore points that the target's storage can't hold. It is refused for
   whatever else it can't carry, and warns about what only a later start needs.
 - A failover leaves behind what the guest can boot without, such as a CD, a pending disk or a snapshot.
   Everything else that the boot needs is an obstacle.
@@ -114,7 +114,7 @@ class _Case(Findings):
         elif ref.snapshot and ref.snapshot in self._guest.restore_points:
             if self._storage_obstacle(self._target_storage(volume)):
                 message = f"the earlier replica '{ref.snapshot}' stays behind"
-                remedy = f"it is removed, because node '{self.node.name}' lacks its storage"
+                remedy = f"node '{self.node.name}' lacks its storage, so it expires where it is"
                 self.lost.append(Finding(Code.EARLIER_REPLICA, message, remedy, value=ref.snapshot))
         elif not ref.snapshot and base_of(volume) is not None:
             message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"

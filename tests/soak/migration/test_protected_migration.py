@@ -453,7 +453,7 @@ async def test_restore_points_keep_the_states_of_the_efi_disk_and_the_tpm(three_
         ] == present
 
 
-async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_a_warning(
+async def test_restore_points_keep_their_efi_disk_in_the_replica_if_the_target_can_not_copy_it(
     three_nodes: ThreeNodes,
 ) -> None:
     guest = await Guest(three_nodes).create("local", efidisk0="local:1")
@@ -461,9 +461,11 @@ async def test_a_target_that_can_not_keep_the_restore_points_gets_the_guest_and_
     await three_nodes.replicate(100, "n2")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
     three_nodes.patch.setattr(Preparation, "_clear", AsyncMock(side_effect=KvorumError("no space")))
-    assert "WARN: the earlier replicas of job 100-0 on node 'n2' are lost" in (await guest.migrate()).log
+    assert "are lost" not in (await guest.migrate()).log
     assert await content(three_nodes, "n2", three_nodes.config(100).disks["efidisk0"].file) == efi
-    assert not tree.snapshots(three_nodes.config(100))
+    (point,) = tree.snapshots(three_nodes.config(100)).values()
+    await three_nodes["n2"].service(CopyKeeper).settle(100)
+    assert await content(three_nodes, "n2", point.disks["efidisk0"].file, point.name) == efi
 
 
 async def with_points_as_snapshots(cluster: ThreeNodes) -> tuple[Guest, list[bytes]]:

@@ -1,15 +1,19 @@
 """Tests that replicas and kept disks stay as promised: through a failover, a rescue and a job's deletion."""
 
 import time
+from unittest.mock import AsyncMock
 
+import pytest
 from guest_copies import LOCAL, OFF, copies, power
+from snapshot_histories import tool
 from three_nodes import until
 
 from kvorum.keep.replicas import NO_HOLDS
+from kvorum.replication.copies import stray_points
 from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.holds import ReplicaHolds
-from kvorum.replication.records.retention import in_disks
+from kvorum.replication.records.retention import Dated, in_disks
 from kvorum.store import rescue_marker
 
 GO_BACK = "/kvorum/guests/100/go-back"
@@ -133,3 +137,56 @@ async def test_nothing_from_before_a_rescue_expires_until_the_other_nodes_are_ba
     await cluster["n3"].boot()
     await point_with(cluster, 5)
     assert not await listed(cluster) & {in_guest, in_replica}
+
+
+@pytest.mark.parametrize("target", ["n1", "n3"])
+async def test_earlier_replicas_stay_behind_if_a_migration_goes_to_a_storage_without_snapshots(
+    three_nodes, target
+):
+    await (cluster := three_nodes).add_lvm()
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    first, second = await point_with(cluster, 1), await point_with(cluster, 2)
+    await migrate(cluster, "n2")
+    await power(cluster, "stop")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # or the VM would use its replica
+    log = (await migrate(cluster, target, targetstorage="san")).log
+    assert cluster.config(100).disks["scsi0"].volume.storage == "san"
+    await sweep(cluster)
+    assert "is removed" not in log and [await byte_in(cluster, each) for each in (first, second)] == [1, 2]
+
+    newer = [Dated(f"replica-{number}", time.time()) for number in range(3)]
+    for count, left in ((2, {second}), (3, set())):
+        cluster.patch.setattr(stray_points, "history_of", AsyncMock(return_value=newer[:count]))
+        await sweep(cluster)
+        assert await listed(cluster) & {first, second} == left
+    assert [name for name in cluster["n2"].images() if name.startswith("vm-100-")] == []
+
+
+async def test_a_migration_to_the_target_keeps_the_states_of_a_removed_tpm(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, tpmstate0="local:1")
+    image = cluster.image("n1", cluster.config(100).disks["tpmstate0"].volume)
+    await tool("qemu-io", "-f", "raw", "-c", "write -P 5 64k 64k", image)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    await cluster.run_replication(100)
+    point = (await cluster.replicas())[0]["copy"]
+    await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "tpmstate0", "force": 1})
+    assert "WARN" not in (await migrate(cluster, "n2")).log
+    await cluster.run_replication(100)
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot/replica-{point}/rollback")
+    assert cluster.read(100, "tpmstate0") == 5
+
+
+@pytest.mark.xfail(strict=True, reason="a template's disks become base images, which have no snapshots")
+async def test_a_template_that_switches_to_its_replica_keeps_the_earlier_ones(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=9")
+    point = await point_with(cluster, 1)
+    await power(cluster, "stop")
+    await cluster.run("POST", f"{cluster.vm(100)}/template")
+    await cluster.run_replication(100)
+    await cluster["n1"].kill()
+    await cluster.take_over("n2")
+    assert point in await listed(cluster)

@@ -30,7 +30,7 @@ export const deFit = {
     unused: "Die ausgehängte Festplatte {value} ({key}) bleibt zurück.",
     pending: "Die vorgemerkte Festplatte {value} ({key}) bleibt zurück.",
     snapshot: "Der Snapshot {value} bleibt zurück und wird entfernt.",
-    "earlier-replica": "Das frühere Replikat {value} bleibt zurück und wird entfernt.",
+    "earlier-replica": "Das frühere Replikat {value} bleibt auf dem alten Knoten zurück.",
     "saved-memory":
       "Der gespeicherte Arbeitsspeicher der VM ist auf {node} nicht nutzbar. Setzen Sie die VM zuerst fort.",
     "device-path":

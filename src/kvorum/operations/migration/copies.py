@@ -48,6 +48,7 @@ class Protection:
     """
 
     job: str
+    """Is empty if no job gets the old disks. They then stay only for the points in ``staying``."""
     ids: Mapping[str, str] = field(default_factory=dict)
     """The id of each replicated disk (``disk_ids``), by key."""
     arriving: Sequence[Snapshot] = ()
@@ -64,6 +65,8 @@ class Protection:
     """The id of the restore point that the old disks get."""
     bitmap: str = ""
     """The name of the dirty bitmap with which a run can build on that restore point."""
+    unseeded: Sequence[Snapshot] = ()
+    """Replaces ``arriving`` if the target can't copy the ``seeds``. It names their volumes in the replica."""
 
 
 class LeavesSync(GuestError):

@@ -401,12 +401,7 @@ class Migration:
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
         if self._protection is not None and self._request.seeds.keys() - answer.seeded:
-            self._log.warn(
-                f"the earlier replicas of job {self._protection.job} on node '{self._options.target}' are "
-                f"lost, because that node has not copied their {' and '.join(self._request.seeds)}; "
-                "this needs a storage with snapshots"
-            )
-            self._protection = replace(self._protection, arriving=())
+            self._protection = replace(self._protection, arriving=self._protection.unseeded)
         await self._record_commit()
         if network := self._request.network:
             self._log.line(

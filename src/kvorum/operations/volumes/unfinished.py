@@ -60,6 +60,7 @@ class Departure(msgspec.Struct, frozen=True, kw_only=True):
     """Says how the disks that a migration leaves behind become a replica. It is stored in a ``Note``."""
 
     job: str
+    """Is empty if the disks stay only for their ``earlier`` restore points."""
     config: str
     """The text of the configuration that the guest had here."""
     moved_text: str
@@ -517,7 +518,7 @@ class Unfinished:
         type = registry.type_of(vmid)
         if unneeded:
             task_log.line(f"{type.label(vmid)}: its old disks do not become its replica, because {unneeded}")
-        else:
+        elif left.job:
             task_log.line(
                 detail(f"{type.label(vmid)}: the disks on this node are now the {type.noun}'s replica")
             )
@@ -525,7 +526,7 @@ class Unfinished:
             if unneeded:
                 task_log.warn(f"the earlier replica '{name}' is not kept, because {unneeded}")
             else:
-                task_log.line(f"the earlier replica '{name}' now belongs to job {left.job}")
+                task_log.line(f"the earlier replica '{name}' stays on this node until it expires")
         return msgspec.structs.replace(note, departure=None)
 
     async def _may_remove_old_disks(self, note: Note, task_log: TaskLog) -> bool:

@@ -28,7 +28,7 @@ from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protect
 from kvorum.operations.migration.request import Request
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
-from kvorum.replication.copies.point_snapshots import across_migration, staying_points
+from kvorum.replication.copies.point_snapshots import across_migration, left_behind, staying_points
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.records import carried, holds, primary
 from kvorum.replication.records.config import Job, jobs, sync_job
@@ -37,7 +37,7 @@ from kvorum.replication.records.obstacles import NOT_IN_SYNC, session_keys
 from kvorum.replication.records.record import Promotion
 from kvorum.replication.records.replica import Point, Replica, with_undo_times
 from kvorum.replication.sync.turn import SyncTurn
-from kvorum.replication.transfer.old_disks import keep_as_replica
+from kvorum.replication.transfer.old_disks import keep_as_replica, keep_points
 from kvorum.replication.transfer.progress import reporting
 from kvorum.replication.transfer.source import Sender, bitmap_prefix, replicated
 from kvorum.replication.transfer.target import Lent, Receiver
@@ -214,9 +214,9 @@ class ReplicaCopies(Copies):
         self, config: GuestConfig, request: Request, target: str, log: TaskLog
     ) -> Protection | None:
         store, vmid = self._manager.store, config.vmid
-        if (job := self._job(vmid, target)) is None:
-            return None
         shared = read_shared_storages(store)
+        if (job := self._job(vmid, target)) is None:
+            return left_behind(config, request, shared)
         local = {
             disk.key for disk in request.disks if disk.storage not in shared or disk.key in request.copies
         }
@@ -237,6 +237,8 @@ class ReplicaCopies(Copies):
                 f"earlier ones; it takes space until you delete it (see '{config.type.timeline(vmid)}')"
             )
             replica = None
+        if not disks:
+            return left_behind(config, request, shared)
         plan = across_migration(job, config, request, disks, replica, holds.of_cluster(store), log)
         known = await disk_ids.assign(store, self._manager.registry.file(vmid), disks.values())
         ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}
@@ -244,20 +246,23 @@ class ReplicaCopies(Copies):
         record = primary.stored(store, vmid)
         point = (record.promotion.tag if record and record.promotion else "") or secrets.token_hex(8)
         bitmap = f"{bitmap_prefix(job.id)}.{point}"
-        return replace(plan, ids=ids, point=point, bitmap=bitmap) if disks else None
+        return replace(plan, ids=ids, point=point, bitmap=bitmap)
 
     async def keep(self, vmid: int, target: str, left: Departure) -> str:
         store = self._manager.store
         job = jobs(store).get(left.job)
-        if job is None or job.removing or job.target not in (store.node, target):
+        if left.job and (job is None or job.removing or job.target not in (store.node, target)):
             return f"job {left.job} no longer replicates to this node"
         if primary.node_of(store, vmid) == store.node:
             return f"this node has the {self._manager.type_of(vmid).noun}'s present disks again"
+        config = parse_config(vmid, left.config)
+        if job is None:
+            await keep_points(self._receiver, self._storages, store, config, target, left)
+            return ""
         if self._failures[left.point] >= INTERRUPTING_TRIES:
             begun = await self._receiver.replicas.current(job.id)
             if begun is not None and begun.volumes and not begun.points:
                 raise KvorumError(f"job {job.id} is making a new replica instead")
-        config = parse_config(vmid, left.config)
         self._failures[left.point] += 1
         is_kept = await keep_as_replica(self._receiver, self._storages, store, config, target, left)
         del self._failures[left.point]

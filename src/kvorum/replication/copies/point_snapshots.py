@@ -165,6 +165,18 @@ def staying_points(config: GuestConfig, job: Job, jobs: Iterable[Job]) -> set[st
     return {point.name for each in alike for point in in_disks(config, each.id)}
 
 
+def left_behind(config: GuestConfig, request: Request, shared: Collection[str]) -> Protection | None:
+    """Returns the plan for the points in local disks that neither migrate nor join a job's new replica."""
+    migrating = tree.names_of(parse_config(config.vmid, request.config))
+    staying = [
+        each.name
+        for each in oldest_first(tree.restore_points(config))
+        if each.name not in migrating and each.disks
+        if all(disk.volume and disk.volume.storage not in shared for disk in each.disks.values())
+    ]
+    return Protection("", staying=staying) if staying else None
+
+
 def across_migration(
     job: Job,
     config: GuestConfig,
@@ -200,16 +212,22 @@ def across_migration(
     expired = going & {each.name for each in (*own, *(there if job.points > 1 else ()))}
     for name in sorted(expired):
         log.line(detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}"))
-    arriving: list[tree.Snapshot] = []
+    arriving, unseeded = list[tree.Snapshot](), list[tree.Snapshot]()
     seeds: dict[str, list[tuple[str, str]]] = {}
     wanted = [each for each in points if each.snapshot not in going]
     usable = [each for each in wanted if _can_arrive(each, config, request)][-MAX_SNAPSHOTS:]
     for point in usable:
         note = _note(point, job.id, expires=True)
         former = _former_volumes(point, config, request)
-        arriving.append(_as_snapshot(point, config, former, note, arriving[-1].name if arriving else ""))
-        for key in sorted(point.disks.keys() & config.disks.keys() & {*STATE_DISKS}):
-            seeds.setdefault(key, []).append((point.disks[key], point.snapshot))
+        seeded = {
+            key: point.disks[key]
+            for key in sorted((point.disks.keys() - former.keys()) & config.disks.keys() & {*STATE_DISKS})
+        }
+        parent = arriving[-1].name if arriving else ""
+        arriving.append(_as_snapshot(point, config, former, note, parent))
+        unseeded.append(_as_snapshot(point, config, former | seeded, note, parent))
+        for key, volume in seeded.items():
+            seeds.setdefault(key, []).append((volume, point.snapshot))
         for key in sorted(point.disks.keys() - config.disks.keys() - former.keys()):
             log.warn(
                 f"the earlier replica {point.id} loses {key}, because the {config.type.noun} no longer has "
@@ -226,7 +244,7 @@ def across_migration(
             f"the earlier replicas of job {job.id} with the ids {', '.join(lost)} are lost, because {why}"
         )
     staying = [each.name for each in here if each.name not in going]
-    return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1)
+    return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1, unseeded=unseeded)
 
 
 def _expired(vmid: int, points: Iterable[Dated], unkept: Collection[str], holds: Holds) -> Permit:
@@ -238,16 +256,12 @@ def _expired(vmid: int, points: Iterable[Dated], unkept: Collection[str], holds:
 def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
     """Returns whether the guest's volumes on the target will have a restore point's snapshot."""
     former = _former_volumes(point, config, request)
-    then = parse_config(config.vmid, point.config).disks
     keys = point.disks.keys() & {*config.disks, *former}
     copied = {disk.key for disk in request.disks if not disk.shared}
 
     def has(key: str) -> bool:
-        if key in STATE_DISKS and key in copied:  # a new volume, to which the target copies the snapshot
-            return key in then and then[key].options.get("efitype") == config.disks[key].options.get(
-                "efitype"
-            )
-        return key in former or point.disks[key] == request.copies.get(key)
+        is_seeded = key in STATE_DISKS and key in copied  # the target copies the snapshot to a new volume
+        return key in former or is_seeded or point.disks[key] == request.copies.get(key)
 
     return bool(keys) and all(map(has, keys))
 
@@ -255,10 +269,17 @@ def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
 def _former_volumes(point: Point, config: GuestConfig, request: Request) -> dict[str, str]:
     """Returns a restore point's volumes that become none of the guest's disks, as after a restore, by key.
 
-    The guest takes them over under their names. So none may have the name of a volume that migrates.
+    The guest takes them over under their names. So none may have the name of a volume that migrates. An EFI
+    disk or a TPM is among them only if the guest has no such disk any more.
     """
     taken = {*request.copies.values(), *(ref.disk.file for ref in volume_references(config))}
-    return {key: name for key, name in point.disks.items() if name not in taken and key not in STATE_DISKS}
+    then, now = parse_config(config.vmid, point.config).disks, config.disks
+    alike = {
+        key
+        for key in then.keys() & now.keys() & {*STATE_DISKS}
+        if then[key].options.get("efitype") == now[key].options.get("efitype")
+    }
+    return {key: name for key, name in point.disks.items() if name not in taken and key not in alike}
 
 
 def _as_snapshot(

@@ -26,7 +26,7 @@ from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica
-from kvorum.replication.transfer.replicas import name_suffix
+from kvorum.replication.transfer.replicas import aside_id, name_suffix
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
@@ -62,6 +62,23 @@ async def keep_as_replica(
             return False
         await receiver.names.take_back(job)
         return True
+
+
+async def keep_points(
+    receiver: Receiver, storages: Storages, store: Store, config: GuestConfig, target: str, left: Departure
+) -> None:
+    """Make a replica without a job of the restore points in a guest's old disks (see ``stray_points``).
+
+    Raises ``KvorumError``, and can be repeated.
+    """
+    found = [each for each in await asyncio.to_thread(receiver.replicas.of, config.vmid) if each.points]
+    made = (each.job for each in found if any(point.snapshot in left.earlier for point in each.points))
+    job = (done := next(made, "")) or aside_id(config.vmid, {each.job for each in found})
+    async with receiver.exclusive(job):
+        if not done:
+            await receiver.replicas.remove_unfinished(job)  # what an interrupted call has begun
+            await NewReplica(receiver, storages, store, job, config, target, left.identity).make_aside(left)
+        await receiver.names.take_back(job)
 
 
 class NewReplica:
@@ -137,6 +154,23 @@ class NewReplica:
             lent=True,
             session=left.session,
             deferred=left.point if deferred else "",
+        )
+        await durable.in_thread(self._replicas.register, replica)
+        self._replicas.changed.notify()
+
+    async def make_aside(self, left: Departure) -> None:
+        """Write a record that has only the earlier restore points, and that no job updates."""
+        earlier = [tree.snapshot(self._config, each) for each in left.earlier]
+        renamed = await self._former(earlier, ())
+        points = tuple(point_of(each, renamed, "") for each in earlier)
+        replica = msgspec.structs.replace(
+            self._record,
+            volumes={key: (volume, 0) for key, volume in points[-1].disks.items()},
+            all_volumes=tuple(renamed.values()),
+            points=points,
+            source=self._store.node,
+            lent=True,
+            abandoned=True,
         )
         await durable.in_thread(self._replicas.register, replica)
         self._replicas.changed.notify()

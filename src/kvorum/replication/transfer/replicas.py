@@ -668,9 +668,7 @@ class Replicas:
         replica = rest or await self.current(job)
         if replica is None or not replica.points:
             return ""
-        taken = {each.job for each in await asyncio.to_thread(self.of, replica.vmid)}
-        ids = (f"{replica.vmid}-{number}" for number in itertools.count(ASIDE))
-        id = next(each for each in ids if each not in taken)
+        id = aside_id(replica.vmid, {each.job for each in await asyncio.to_thread(self.of, replica.vmid)})
         aside = msgspec.structs.replace(replica, job=id, abandoned=True)
         await durable.in_thread(
             self.indexes.edit,
@@ -784,6 +782,11 @@ def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
 
 def _is_same_guest(stored: Replica, blank: Replica) -> bool:
     return stored.vmid == blank.vmid and core.same_guest(stored, blank)
+
+
+def aside_id(vmid: int, taken: Collection[str]) -> str:
+    """Returns the id for a replica that is set aside."""
+    return next(id for number in itertools.count(ASIDE) if (id := f"{vmid}-{number}") not in taken)
 
 
 def name_suffix(job: str, key: str) -> str:
