@@ -114,7 +114,7 @@ def test_a_job_gets_two_more_places_and_a_backup_by_hand_reaches_them(
     expect(job_row(root, STORAGE)).to_contain_text("offsite is offline", timeout=LONG_MS)
 
 
-def test_each_job_shows_its_own_result_and_a_rival_is_warned_of(root: Page, cluster: ServedCluster) -> None:
+def test_each_job_shows_its_own_result(root: Page, cluster: ServedCluster) -> None:
     nodes, dialog, folder = cluster.nodes, root.get_by_role("dialog"), cluster.nodes.root / "usb"
     usb = {"storage": "usb", "type": "dir", "path": str(folder), "content": "backup", "shared": 1}
     cluster.run(nodes.call("POST", "/storage", usb))

@@ -43,7 +43,7 @@ from kvorum.tasks import TaskRunner
 
 ARCHIVE_NIGHTS, RESTIC_NIGHTS = map(int, (os.environ.get("KVORUM_YEAR_NIGHTS") or "305,60").split(","))
 SERVERS, SERVER_BYTES, DATA_MIB = ("n1", "n2"), 2000 * MIB, 400
-pytestmark = [needs_restic, needs_servers, pytest.mark.timeout(4 * 3600)]
+pytestmark = pytest.mark.timeout(4 * 3600)
 
 
 class Clock:
@@ -53,9 +53,10 @@ class Clock:
         self._real = time.time
         self.day = datetime.now().replace(hour=1, minute=59) - timedelta(ARCHIVE_NIGHTS + RESTIC_NIGHTS + 9)
         self._behind_s = self._real() - self.day.timestamp()
+        self.error_s = 0.0
 
     def __call__(self) -> float:
-        return self._real() - self._behind_s
+        return self._real() - self._behind_s + self.error_s
 
     def next_night(self) -> None:
         self.day = self.day.replace(hour=2, minute=1) + timedelta(1)
@@ -191,6 +192,14 @@ class Year:
         await self.night()
         await self._caught_up()
 
+    async def unjudged_night(self) -> list[list[int]]:
+        """Run the job. Returns the orders of the backups of VM 100 on each server, the oldest first."""
+        self.clock.next_night()
+        await self._run_job()
+        path, request = "/nodes/{}/storage/local/content", {"content": "backup", "vmid": 100}
+        listed = [await self.cluster.call("GET", path.format(node), request) for node in SERVERS]
+        return [sorted(row["made"]["order"] for row in rows) for rows in listed]
+
     async def _caught_up(self) -> None:
         twins = self.cluster["n2"].service(Twins)
         async with asyncio.timeout(1800):
@@ -296,6 +305,8 @@ async def two_servers(root: Path, patch: pytest.MonkeyPatch) -> AsyncIterator[Ye
         yield year
 
 
+@needs_restic
+@needs_servers
 async def test_a_year_of_nights(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "c").mkdir()
     async with two_servers(tmp_path / "c", monkeypatch) as year, serving("s3", tmp_path / "s3") as server:
@@ -326,3 +337,21 @@ async def test_a_year_of_nights(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
                 if "verification" in place
             ]
             assert any(place["verification"]["state"] == "ok" for place in tested)
+
+
+@pytest.mark.parametrize("error_days", [365, -365])
+async def test_a_year_with_a_clock_that_is_wrong_for_a_week(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error_days: int
+) -> None:
+    most, start = 3 + 7 + 4, ARCHIVE_NIGHTS // 3
+    async with two_servers(tmp_path, monkeypatch) as year:
+        await year.protect(incremental=0)
+        before: list[int] = []
+        for night in range(max(ARCHIVE_NIGHTS, start + 8)):
+            year.clock.error_s = error_days * 86_400 * (start <= night < start + 7)
+            first, second = await year.unjudged_night()
+            assert first == second and first[-1] > max(before, default=0), f"night {night} has no new backup"
+            assert {*before[-2:]} <= {*first} and len(first) >= min(night + 1, 3 + 7), f"night {night}"
+            # Each of the two jumps spares a day and a week. The last tested backup stays too.
+            assert len(first) <= most + 1 + 4 * (start <= night < start + 60), f"night {night}"
+            before = first

@@ -94,6 +94,8 @@ def test_the_guest_with_the_oldest_test_is_next() -> None:
     volumes = [backup(100, 1, 50), backup(100, 2), backup(101, 1, 40), backup(101, 3), backup(102, 1)]
     chosen = [next_backup(volumes, vmids) for vmids in ((100, 101, 102), (100, 101), (100,), (103,))]
     assert chosen == [volumes[4], volumes[3], volumes[1], None]
+    assert next_backup(volumes, [100], passed_since=30, now=60) is None
+    assert next_backup(volumes, [100], passed_since=30, now=45) == volumes[1], "a clock was ahead"
 
 
 class BackupUnderTest(Saved):

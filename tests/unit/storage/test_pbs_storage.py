@@ -22,8 +22,16 @@ from kvorum.interface import Identity
 from kvorum.storage import StorageError, prune
 from kvorum.storage.kinds.pbs import datastore
 from kvorum.storage.kinds.pbs import server as connection
-from kvorum.storage.kinds.pbs.catalog import Label, join_notes, label_in, parse_name, split_notes
-from kvorum.storage.model import Verification, Volume
+from kvorum.storage.kinds.pbs.catalog import (
+    Label,
+    Row,
+    join_notes,
+    label_in,
+    parse_name,
+    record_file,
+    split_notes,
+)
+from kvorum.storage.model import Made, Verification, Volume
 
 AT, NAME = 1773435604, "backup/vm/104/2026-03-13T21:00:04Z"
 CONTENT = "/nodes/n1/storage/pbs/content"
@@ -243,3 +251,13 @@ def test_the_newest_backup_is_kept_in_the_hour_that_the_clocks_repeat(
     time.tzset()
     assert stays == [names[1]]
     assert newest == datetime.datetime(2026, 10, 25, 1, 15, tzinfo=datetime.UTC).timestamp()
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_backups_record_is_read_from_a_files_name(is_damaged: bool) -> None:
+    made = Made(order=12, time=11, owner="0123456789abcdef", rescue=7)
+    name = record_file(made).replace("12-", "x-" if is_damaged else "12-")
+    row = Row(backup_type="vm", backup_id="100", backup_time=5, size=1, files=["index.json.blob", name])
+    volume = row.volume("pbs")
+    assert (volume.made, volume.unreadable) == ((None, "record") if is_damaged else (made, None))
+    assert row.label is None, "an earlier release must not take the record for a label"

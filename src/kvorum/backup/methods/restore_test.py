@@ -117,7 +117,7 @@ async def start_next_test(
         since = time.time() - days * 86400 if days else math.inf
         if days:
             vmids = [vmid for vmid in vmids if await _has_system(ctx, vmid)]
-        if (backup := next_backup(volumes, vmids, since)) is not None:
+        if (backup := next_backup(volumes, vmids, since, time.time())) is not None:
             work = await restore_test(
                 ctx, RestoreTestParameters(node=ctx.store.node, volume=backup.volid, storage=None)
             )

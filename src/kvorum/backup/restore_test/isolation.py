@@ -82,12 +82,13 @@ def memory_shortage(config: GuestConfig, free: int) -> str:
 
 
 def next_backup(
-    volumes: Iterable[Volume], vmids: Collection[int], passed_since: float = math.inf
+    volumes: Iterable[Volume], vmids: Collection[int], passed_since: float = math.inf, now: float = math.inf
 ) -> Volume | None:
     """Returns the backup to test next, or ``None`` if no guest in ``vmids`` has a backup.
 
     This picks the guest in ``vmids`` that has gone longest without a test, and returns its newest backup.
-    It leaves out a guest whose last test has passed after the Unix time ``passed_since``.
+    It leaves out a guest whose last test has passed after the Unix time ``passed_since``. A test that is
+    dated after ``now`` does not count, because it would put off the next one for as long.
     """
     newest: dict[int, Volume] = {}
     tested: dict[int, tuple[int, bool]] = {}
@@ -98,7 +99,7 @@ def next_backup(
         vmid = parsed[1]
         if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):
             newest[vmid] = volume
-        if volume.verification is not None:
+        if volume.verification is not None and volume.verification.time <= now:
             tested[vmid] = max(tested.get(vmid, (0, False)), (volume.verification.time, volume.has_failed))
     last = {vmid: tested.get(vmid, (0, False)) for vmid in newest}
     due = [(at, vmid) for vmid, (at, has_failed) in last.items() if has_failed or at <= passed_since]
