@@ -19,7 +19,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import overdue
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
-from kvorum.protection import unpruned
+from kvorum.protection import backup_lists, unpruned
 from kvorum.storage import Storages, backup_news, pins
 from kvorum.store import edit_files, rescue_marker
 from kvorum.upgrade import backup_heirs
@@ -63,6 +63,12 @@ class Backups:
 
     def folder(self, node: str = "n1") -> Path:
         return self.nodes[node].paths.state / "vz/dump"
+
+
+def published(nodes: ThreeNodes) -> tuple[backup_lists.Entry, ...]:
+    """Returns what n1 has last published about its storage."""
+    found = backup_lists.decode(backup_lists.published(nodes["n1"].store)).get("n1", {}).get("local")
+    return (found and found.entries) or ()
 
 
 @pytest.fixture
@@ -177,6 +183,16 @@ async def test_a_place_with_an_entry_that_it_cannot_list_loses_nothing(backups: 
     await backups.run("new")
     assert {*await backups.rows()} == {"old", "new", "unmarked"}
     assert await backups.problems() == {"backup-unreadable": 1}
+
+    nodes, key = backups.nodes, pins.key_of(f"local:backup/{loop.name}")
+    owed = {"local/n1": {"qemu-100-20190101-000000": {"is_pinned": True}}}
+    await nodes.store.write(pins.FILE, json.dumps({"local/n1": [key]}))
+    await nodes.store.write(backup_news.FILE, json.dumps(owed))
+    await backups.pin("old", "n1", 1)
+    await backups.run("newest")
+    await until(lambda: any(entry.time == int(backups.now) for entry in published(nodes)))
+    assert key in nodes.store.read(pins.FILE).text, "an entry that can't be read has not lost its pin"
+    assert "local/n1" in backup_news.decode(nodes.store.read(backup_news.FILE))
 
 
 async def test_pins_and_failed_tests_reach_a_place_that_was_off(backups: Backups) -> None:

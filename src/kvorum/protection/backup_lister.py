@@ -239,7 +239,11 @@ class BackupLister:
     async def _note_pins(self, watch: _Watch) -> None:
         if self._changes(watch.entry) == watch.changes:  # otherwise the listing may lack a new pin
             with contextlib.suppress(KvorumError):  # the next listing tries again
-                pinned = {each.volid: bool(each.protected) for each in watch.volumes}
+                pinned = {
+                    each.volid: bool(each.protected)
+                    for each in watch.volumes
+                    if each.protected or not each.unreadable
+                }
                 await pins.note_all(self._store, watch.entry, pinned)
 
     async def _apply_news(self, watch: _Watch, owed: Mapping[str, News]) -> None:
@@ -261,8 +265,9 @@ class BackupLister:
                             self._storages.volumes.note_changed_backups(watch.entry.id)
             except (KvorumError, TimeoutError):
                 done.pop(key, None)  # the next listing tries again
-        with contextlib.suppress(KvorumError):
-            await backup_news.settle(self._store, watch.entry, done)
+        if not any(each.unreadable == "place" for each in watch.volumes):  # or a backup may be missing here
+            with contextlib.suppress(KvorumError):
+                await backup_news.settle(self._store, watch.entry, done)
 
     def _owed(self, entry: StorageEntry) -> Mapping[str, News]:
         by_place = self._news.of(self._store.read(backup_news.FILE))
