@@ -4,16 +4,24 @@ The book does no I/O, and knows nothing of Kvorum's records. Each disk has one m
 the next write replaces. So each earlier state has marks of its own::
 
     ledger.release(lambda holding: holding.name == "before-upgrade")    # the user has deleted that snapshot
-    findings = ledger.balance(await reader.read(), retention)
+    findings = ledger.balance(await reader.read(), clock.now())
 
-A mark may vanish only if each of its holdings was released, or has expired, or was expendable anyway.
+A mark may vanish only if a command, a plan or a retention rule has named each of its holdings. A backup must
+stay in each of its places until one of them names it there.
 """
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
+
+from ledger_retention import Birth, Moment, Rules, keeps
+
+DAY_S = 86400
+_STEP_S = 3600
+"""No step takes longer. The book sees a state only at its step's end."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -31,12 +39,37 @@ class Holding:
     """The replication job whose retention covers it."""
     is_expendable: bool = field(default=False, compare=False)
     """Whether its listing promises nothing for it, as for the spare copy of a disk."""
-
     key: str = field(default="", compare=False)
-    """The disk that has the mark in an earlier state, such as ``scsi0``."""
+    """The disk that has the mark, such as ``scsi0``."""
+    is_undo: bool = field(default=False, compare=False)
+    """Whether its listing says that it is kept for a day."""
+    storage: str = ""
+    """The storage of a backup."""
+
+    @property
+    def state(self) -> tuple[int, str]:
+        """Identifies an earlier state in all its places."""
+        return self.vmid, self.name
 
     def __str__(self) -> str:
-        return f"{self.kind} '{self.name}' of {self.vmid}{f' on {self.node}' * bool(self.node)}"
+        place = "/".join(filter(None, (self.node, self.storage)))
+        return f"{self.kind} '{self.name}' of {self.vmid}{f' on {place}' * bool(place)}"
+
+
+Choice = Callable[[Holding], object]
+
+
+@dataclass
+class Backups:
+    """What the user has said and learned about backups. They are known by ``Holding.state``."""
+
+    makers: dict[tuple[int, str], str] = field(default_factory=dict)
+    """The job that has made each backup, or "" for a command."""
+    rules: dict[tuple[str, str], Rules] = field(default_factory=dict)
+    """The retention of each maker on each storage."""
+    pinned: set[tuple[int, str]] = field(default_factory=set)
+    boots: dict[tuple[int, str], bool] = field(default_factory=dict)
+    """The result of each tested backup."""
 
 
 class Ledger:
@@ -44,58 +77,148 @@ class Ledger:
 
     def __init__(self) -> None:
         self.holdings: set[Holding] = set()
+        self.retention: dict[str, Rules] = {}
+        """The rules of each replication job."""
+        self.backups = Backups()
+        self.births: dict[tuple[int, str], Birth] = {}
+        self.steps = 0
+        self.rescued_in = 0
+        """The step of a rescue whose other nodes are still away. No older state expires."""
+        self._now = Moment()
         self._released: set[Holding] = set()
-        self._owed: set[Holding] = set()
-        """The holdings that stand in for one that has vanished without a reason. They never expire."""
-        self._births: dict[tuple[int, str], int] = {}
-        """The step in which each state was first seen."""
-        self._steps = 0
+        self._owed: dict[Holding, float] = {}
+        """The holdings that stand in for one that has vanished, and until when they must stay."""
+        self._out_of_sight: dict[Holding, str] = {}
         self._ended_jobs: set[tuple[str, str]] = set()
+        self._replaced: dict[Holding, float] = {}
+        """The holdings that the present step may end, and until when their marks must stay elsewhere."""
+        self._prunings: list[tuple[Choice, Rules]] = []
 
-    def release(self, is_meant: Callable[[Holding], object]) -> None:
-        """Let holdings go, now or later, because the user has deleted them or a plan has named their loss."""
+    # What the user has asked for, or was told
+
+    def release(self, is_meant: Choice) -> None:
+        """Let holdings go, now or later, because the user has deleted them."""
         self._released |= set(filter(is_meant, self.holdings))
+
+    def replace(self, is_meant: Choice, *, kept_s: float = 0.0) -> None:
+        """Let holdings go in this step only. Their marks must stay somewhere for ``kept_s``."""
+        until = self._now.true + kept_s if kept_s else -math.inf
+        self._replaced |= dict.fromkeys(filter(is_meant, self.holdings), until)
 
     def release_late_points(self, job: str, node: str) -> None:
         """Let go what a run has added to a replica since the last look. The user has deleted that replica."""
         self._ended_jobs.add((job, node))
 
-    def balance(self, found: Collection[Holding], retention: Mapping[str, int]) -> list[str]:
-        """Take over the present holdings, and return a sentence for each mark that is lost.
+    def prune(self, is_meant: Choice, rules: Rules) -> None:
+        """Let rules apply to some backups in this step, whoever has made them."""
+        self._prunings.append((is_meant, rules))
 
-        ``retention`` has the number of restore points that each job keeps.
-        """
-        self._steps += 1
-        by_mark, findings = defaultdict[int, list[Holding]](list), []
+    def lose_sight(self, is_meant: Choice, node: str) -> None:
+        """Trust that a node has some holdings, until they are listed again or ``demand`` asks for them."""
+        unseen = (each for each in self.holdings if is_meant(each) and each not in self._out_of_sight)
+        self._out_of_sight |= dict.fromkeys(unseen, node)
+
+    def out_of_sight(self, vmid: int, node: str) -> set[Holding]:
+        """Returns a guest's holdings that a node is trusted to have."""
+        return {each for each, where in self._out_of_sight.items() if (each.vmid, where) == (vmid, node)}
+
+    def demand(self, is_meant: Choice) -> None:
+        """End the trust of ``lose_sight``: these holdings must be listed after this step."""
+        self._out_of_sight = {each: node for each, node in self._out_of_sight.items() if not is_meant(each)}
+
+    # The balance
+
+    def balance(self, listed: Collection[Holding], now: Moment) -> list[str]:
+        """Take over the present holdings, and return a sentence for each loss."""
+        self.steps += 1
+        self._now = now
+        for holding in listed:
+            self.births.setdefault(holding.state, Birth(self.steps, now))
+        found = {*listed} | self._still_out_of_sight(listed)
+        late = (each for each in found - self.holdings if each.kind == "restore-point")
+        self._released |= {each for each in late if (each.job, each.node) in self._ended_jobs}
+        by_mark = defaultdict[int, list[Holding]](list)
         for holding in found:
             by_mark[holding.mark].append(holding)
-            self._births.setdefault((holding.vmid, holding.name), self._steps)
-        late = (each for each in {*found} - self.holdings if each.kind == "restore-point")
-        self._released |= {each for each in late if (each.job, each.node) in self._ended_jobs}
-        self._ended_jobs.clear()
-        for gone in sorted(self.holdings - {*found} - self._released):
-            if gone not in self._owed and (gone.is_expendable or self._has_expired(gone, found, retention)):
+        findings = []
+        for gone in sorted(self.holdings - found - self._released):
+            if (until := self._due(gone, found)) <= now.true:
                 continue
-            if holders := by_mark[gone.mark]:
-                self._owed |= self._heirs(gone, holders)
+            if gone.kind == "backup":
+                findings.append(f"mark {gone.mark} has lost the {gone}, which no rule has named")
+            elif holders := by_mark[gone.mark]:
+                for heir in self._heirs(gone, holders):
+                    self._owed[heir] = max(until, self._owed.get(heir, until))
             else:
                 findings.append(f"mark {gone.mark} is lost; its last place was the {gone}")
-        self.holdings = {*found}
-        self._released &= self.holdings
-        self._owed &= self.holdings
+        self.holdings = found
+        self._released &= found
+        self._owed = {each: until for each, until in self._owed.items() if each in found}
+        for of_this_step in (self._ended_jobs, self._replaced, self._prunings):
+            of_this_step.clear()
         return findings
 
-    def _has_expired(self, point: Holding, found: Collection[Holding], retention: Mapping[str, int]) -> bool:
-        if point.kind != "restore-point" or point.job not in retention:
+    def _still_out_of_sight(self, listed: Collection[Holding]) -> set[Holding]:
+        seen = {(each.state, each.mark) for each in listed}
+        found = {*listed, *self._out_of_sight}
+        self.demand(lambda each: (each.state, each.mark) in seen or each in self._released)
+        self.demand(lambda each: self._due(each, found) <= self._now.true)
+        return {*self._out_of_sight}
+
+    def _due(self, holding: Holding, found: Collection[Holding]) -> float:
+        """Returns until when a holding's mark must stay."""
+        if holding in self._replaced:
+            return self._replaced[holding]
+        owed, birth = self._owed.get(holding, -math.inf), self.births[holding.state]
+        if holding.is_expendable:
+            return owed
+        if holding.kind == "backup":
+            return -math.inf if self._is_pruned(holding, found) else math.inf
+        if birth.step < self.rescued_in:
+            return math.inf
+        if holding.is_undo:
+            return max(owed, birth.at.true + DAY_S - _STEP_S)
+        return owed if self._has_expired(holding, found) else math.inf
+
+    def _has_expired(self, point: Holding, found: Collection[Holding]) -> bool:
+        """A point in the guest's disks may also join the replica of another job with the same rules."""
+        if point.kind != "restore-point" or (rules := self.retention.get(point.job)) is None:
             return False
-        birth = self._births[point.vmid, point.name]
-        others = {each.name for each in found if each.kind == point.kind and each.job == point.job}
-        newer = [name for name in others - {point.name} if self._births[point.vmid, name] >= birth]
-        return len(newer) >= retention[point.job]
+        points = [each for each in found if (each.kind, each.vmid) == (point.kind, point.vmid)]
+        jobs = [point.job] if point.node else [job for job, its in self.retention.items() if its == rules]
+        groups = ([each for each in points if each.job in (job, point.job)] for job in jobs)
+        return not all(self._is_kept(point, others, rules) for others in groups)
+
+    def _is_kept(self, holding: Holding, others: Collection[Holding], rules: Rules) -> bool:
+        births = [self.births[state] for state in {each.state for each in others} - {holding.state}]
+        return keeps(rules, self.births[holding.state], births, self._now.zone)
+
+    def _is_pruned(self, copy: Holding, found: Collection[Holding]) -> bool:
+        """Each place keeps its pinned backups, its newest one, and its newest sound one."""
+        known, born = self.backups, self.births[copy.state].step
+        has_failed = known.boots.get(copy.state) is False
+        others = [
+            each
+            for each in found
+            if (each.kind, each.vmid, each.storage) == (copy.kind, copy.vmid, copy.storage)
+            and (has_failed or known.boots.get(each.state) is not False)
+        ]
+        if copy.state in known.pinned:
+            return False
+        if not any(each.node == copy.node and self.births[each.state].step > born for each in others):
+            return False
+        others = [each for each in others if each.state not in known.pinned]
+        grounds = [
+            ([*filter(is_meant, others)], rules) for is_meant, rules in self._prunings if is_meant(copy)
+        ]
+        maker = known.makers.get(copy.state, "")
+        if (rules := known.rules.get((maker, copy.storage))) and born >= self.rescued_in:
+            grounds.append(([each for each in others if known.makers.get(each.state, "") == maker], rules))
+        return any(not self._is_kept(copy, *ground) for ground in grounds)
 
     def _was_first_run(self, gone: Holding) -> bool:
         """Returns whether a volume was seen only once, while it got a copy of a disk's present data."""
-        is_new = gone.kind == "volume" and self._births[gone.vmid, gone.name] == self._steps - 1
+        is_new = gone.kind == "volume" and self.births[gone.state].step == self.steps - 1
         return is_new and any(each.kind == "disk" and each.mark == gone.mark for each in self.holdings)
 
     def _heirs(self, gone: Holding, holders: list[Holding]) -> set[Holding]:

@@ -50,7 +50,9 @@ def disks_in(config: Row) -> dict[str, str]:
 
 
 def state_name(entry: Row) -> str:
-    """Returns the part of an entry's id that does not depend on its place."""
+    """Returns the part of an entry's id that does not depend on its place, or on the time zone."""
+    if entry["kind"] == "backup":
+        return str(entry["places"][0]["volid"]).partition("/")[2].partition(".")[0]
     return str(entry["id"]).partition("@")[0].removeprefix(_POINT)
 
 
@@ -81,7 +83,26 @@ class Reader:
         self._jobs: dict[str, str] = {}
         self._extras: set[str] = set()
         """The restore points that go with the next run. Another remark may hide that later."""
+        self._backups: set[Holding] = set()
+        self.damaged: tuple[str, str] | None = None
+        """The storage and the ``Holding.node`` of a place with a damaged file. It keeps what it had."""
         self.clones = 0
+
+    @property
+    def reachable(self) -> list[int]:
+        """The guests that exist on a node that is on."""
+        return [vmid for vmid, seen in self.guests.items() if seen.node and seen.node not in self._api.away]
+
+    def end_damage(self) -> None:
+        """Read the backups in the damaged place again with the next look."""
+        for each in (each for each in self._backups if (each.storage, each.node) == self.damaged):
+            if state := self._states.get((*each.state, "")):
+                self._states[*each.state, ""] = "", state[1]
+        self.damaged = None
+
+    async def backups(self, vmid: int) -> list[Row]:
+        """Returns the backups that a guest's timeline lists now."""
+        return [each for each in await self._entries(vmid) if each["kind"] == "backup"]
 
     def place(self, volume: str, node: str) -> str:
         """Returns the ``Holding.node`` of a volume that a node uses."""
@@ -95,11 +116,14 @@ class Reader:
             if seen.node not in self._api.away:
                 path = f"/nodes/{seen.node}/{self._type}/{vmid}/config"
                 seen.config = await self._api.get(path, current=True) if seen.node else {}
-            unseen = [e for e in seen.entries if "snapshot" not in e and _node_of(e) in self._api.away]
+            unseen = [e for e in seen.entries if "copy" in e and _node_of(e) in self._api.away]
             seen.entries = [*await self._entries(vmid), *unseen]
             for entry in seen.entries:
                 found |= await self._holdings_of(vmid, entry)
+        found |= {e for e in self._backups if e.node in self._api.away or (e.storage, e.node) == self.damaged}
+        self._backups = {each for each in found if each.kind == "backup"}
         listed = {_key(vmid, entry) for vmid, seen in self.guests.items() for entry in seen.entries}
+        listed |= {(*each.state, "") for each in self._backups}
         self._states = {key: state for key, state in self._states.items() if key in listed}
         try:
             await self._list_volumes()
@@ -111,7 +135,8 @@ class Reader:
         """Returns a guest's timeline. A node that is on, but too busy to answer, is asked again."""
         for _ in range(10):
             timeline = await self._api.get(f"/kvorum/guests/{vmid}/timeline")
-            silent = {each.get("node") for each in timeline["unseen"] if each["reason"] == "silent"}
+            unseen = (e for e in timeline["unseen"] if (e.get("storage"), e.get("node", "")) != self.damaged)
+            silent = {each.get("node") for each in unseen if each["reason"] == "silent"}
             if silent <= self._api.away:
                 return timeline["entries"]
         raise Unavailable(f"the timeline of {vmid} lacks {timeline['unseen']}")
@@ -136,17 +161,20 @@ class Reader:
 
     def _holdings_in_volumes(self, states: Iterable[Holding]) -> set[Holding]:
         """A volume that no guest has counts only if no copy on its node has its mark."""
-        in_copies, found = {(each.node, each.mark) for each in states if each.node}, set()
+        in_copies, found = (
+            {(each.node, each.mark) for each in states if each.node and not each.storage},
+            set(),
+        )
         users = {
-            (self.place(volume, seen.node), volume): vmid
+            (self.place(volume, seen.node), volume): (vmid, key)
             for vmid, seen in self.guests.items()
-            for volume in disks_in(seen.config).values()
+            for key, volume in disks_in(seen.config).items()
         }
         for node, volumes in self.volumes.items():
             for volume, (owner, marks) in volumes.items():
                 for mark in marks:
-                    if vmid := users.get((node, volume)):
-                        found.add(Holding(mark, "disk", vmid, volume, node))
+                    if user := users.get((node, volume)):
+                        found.add(Holding(mark, "disk", user[0], volume, node, key=user[1]))
                     elif (node, mark) not in in_copies:
                         found.add(Holding(mark, "volume", owner, volume, node, is_expendable=True))
         return found
@@ -177,14 +205,28 @@ class Reader:
         if "kept until the next run" in copy.get("note", ""):
             self._extras.add(name)
         is_expendable = name in self._extras or copy.get("remark") == "spare"
-        holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable)
+        is_undo = "expires" in entry or copy.get("remark") == "undo"
+        holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable, is_undo=is_undo)
         marks = self._states[key][1] if key in self._states else {}
-        if not marks and entry["kind"] == "restore-point":  # a point of blank disks displaces older ones too
-            return {replace(holding, is_expendable=True)}
-        return {replace(holding, mark=mark, key=disk) for mark, disk in marks.items()}
+        places = [holding]
+        if entry["kind"] == "backup":
+            places = [
+                replace(holding, storage=storage, node=at) for storage, at in map(_place, entry["places"])
+            ]
+        if not marks and entry["kind"] in ("restore-point", "backup"):  # blank disks displace older ones too
+            return {replace(each, is_expendable=True) for each in places}
+        return {replace(each, mark=mark, key=disk) for each in places for mark, disk in marks.items()}
 
     async def _read_state(self, vmid: int, entry: Row) -> None:
         key, node, marks = _key(vmid, entry), _node_of(entry), dict[int, str]()
+        listing = _listing(entry)
+        if entry["kind"] == "backup":  # its places take turns
+            sound = [each for each in entry["places"] if _place(each) != self.damaged]
+            if not sound and key in self._states:
+                return
+            places = sound or entry["places"]
+            entry = {**entry, "places": [places[self.clones % len(places)]]}
+            node = _node_of(entry)
         if node in self._api.away:
             return
         name, clone = f"the {entry['kind']} '{entry['id']}' of {vmid}", f"/nodes/{node}/{self._type}/{SPARE}"
@@ -197,7 +239,7 @@ class Reader:
         except KvorumError as error:
             raise Unavailable(f"{name} can't be had: {error}") from None
         _, before = self._states.pop(key, ("", marks))
-        self._states[key] = _listing(entry), marks
+        self._states[key] = listing, marks
         self.clones += 1
         if marks.keys() - before.keys():
             raise Stuck(f"{name} had the marks {before}, but has {marks}")
@@ -210,13 +252,13 @@ class Reader:
             clone = {"newid": SPARE, "copy": entry["copy"]["copy"], "node": node}
             await self._api.run("POST", f"/kvorum/copies/{vmid}/clone", clone)
         else:
-            restore = {"vmid": SPARE, "storage": "shared", **archive_of(self._type, entry)}
+            restore = {"vmid": SPARE, "storage": "shared", **archive_of(self._type, entry["places"][0])}
             await self._api.run("POST", f"/nodes/{node}/{self._type}", restore)
 
 
-def archive_of(type: str, backup: Row) -> Mapping[str, object]:
-    """Returns the parameters that restore a backup of the timeline."""
-    volume = backup["places"][0]["volid"]
+def archive_of(type: str, place: Row) -> Mapping[str, object]:
+    """Returns the parameters that restore a backup from one of its places."""
+    volume = place["volid"]
     return {"archive": volume} if type == "qemu" else {"ostemplate": volume, "restore": True}
 
 
@@ -224,12 +266,18 @@ def _node_of(entry: Row) -> str:
     return str(entry["places"][0]["node"])
 
 
+def _place(place: Row) -> tuple[str, str]:
+    return place["storage"], "" if place.get("shared") else place["node"]
+
+
 def _listing(entry: Row) -> str:
+    if entry["kind"] == "backup":
+        return "backup"
     return f"{_node_of(entry)} {entry.get('copy', {}).get('disks')}"
 
 
 def _key(vmid: int, entry: Row) -> tuple[int, str, str]:
-    is_placeless = "snapshot" in entry or entry["places"][0].get("shared")
+    is_placeless = "snapshot" in entry or entry["kind"] == "backup" or entry["places"][0].get("shared")
     return vmid, state_name(entry), "" if is_placeless else _node_of(entry)
 
 

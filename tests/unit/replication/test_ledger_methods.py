@@ -11,7 +11,7 @@ from pathlib import Path
 import kvorum
 
 ROUTES = Path(kvorum.__file__).parent / "interface/routes.txt"
-OPERATIONS = Path(__file__).parents[2] / "shared/ledger_operations.py"
+OPERATIONS = sorted(Path(__file__).parents[2].glob("shared/ledger_*.py"))
 
 WITHOUT_DATA = (
     "access", "acme", "firewall", "metrics", "notifications", "problems", "rolling", "sdn", "selftest",
@@ -40,9 +40,6 @@ EXCUSED = {
         POST /cluster/ha/status/arm-ha
         POST /cluster/ha/status/disarm-ha
         POST /kvorum/cluster/ha/resources/{sid}/stop
-        POST /cluster/backup
-        PUT /cluster/backup/{id}
-        DELETE /cluster/backup/{id}
         PUT /kvorum/snapshot-jobs/{id}
         DELETE /kvorum/snapshot-jobs/{id}
         PUT /kvorum/cluster/protection
@@ -54,7 +51,6 @@ EXCUSED = {
     "It only reads, or adds volumes and files. What it removes, it has made itself.": """
         POST /kvorum/copies/{vmid}/clone
         POST /kvorum/nodes/{node}/replicas/{id}/boot-test
-        POST /kvorum/nodes/{node}/restore-test
         POST /kvorum/nodes/{node}/extract-files
         POST /kvorum/nodes/{node}/file-restore/install
         POST /kvorum/nodes/{node}/launch
@@ -80,9 +76,6 @@ EXCUSED = {
         POST /nodes/{node}/storage/{storage}/oci-registry-pull
         POST /nodes/{node}/storage/{storage}/upload
     """,
-    "It takes only files that are damaged already out of a repository, and keeps them.": """
-        POST /kvorum/nodes/{node}/storage/{storage}/repair
-    """,
     "It writes inside a volume, as its guest would.": """
         POST /kvorum/nodes/{node}/lxc/{vmid}/fsck
         POST /kvorum/nodes/{node}/lxc/{vmid}/fstrim
@@ -105,7 +98,6 @@ EXCUSED = {
         POST /cluster/config
         POST /cluster/config/join
         DELETE /cluster/config/nodes/{node}
-        POST /kvorum/cluster/adopt
         POST /kvorum/cluster/leave
         POST /kvorum/nodes/{node}/rename
         POST /kvorum/nodes/{node}/history/{revision}/restore
@@ -144,7 +136,7 @@ def changing_methods() -> dict[str, str]:
 
 
 def joined() -> set[str]:
-    routes = re.findall(r'"((?:POST|PUT|DELETE) /\S+)"', OPERATIONS.read_text())
+    routes = re.findall(r'"((?:POST|PUT|DELETE) /\S+)"', "".join(each.read_text() for each in OPERATIONS))
     return {route.replace("{type}", type) for route in routes for type in ("qemu", "lxc")}
 
 

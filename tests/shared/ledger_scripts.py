@@ -1,0 +1,97 @@
+"""Has the aimed walks of the ledger (``ledger_walk.py``). ``ledger_plan.script`` describes their form.
+
+The first guest is created on n1 with two disks, and its first job leads to n2.
+"""
+
+TOURS = {
+    "disks": """
+        create; create guest=782; add-disk key=scsi2; resize; detach key=scsi2; attach; give-disk key=scsi2
+        move-disk key=scsi1 storage=second; rescan; delete-disk key=unused0; replace-storage; clean-up
+        clone; make-template; destroy guest=782
+    """,
+    "snapshots": """
+        create; first: snapshot; write; snapshot-job; roll-back state=first; write
+        second: go-back state=first; pass-time hours=20; go-back state=second keep=0
+        delete-snapshot state=first; read-only; pass-time hours=25
+    """,
+    "replicas": """
+        create; add-job rules=3; first: replicate; write; second: replicate; write
+        roll-back-to-point state=first; verify; migrate to=n2; keep-point state=second; write
+        change-job rules=2; fail-over; switch-on; replicate
+        delete-copy state=last-state force=1; recover; delete-job keep=1
+    """,
+    "ha": """
+        create; replicate; power; ha-move; power; detach; ha-fail-over; switch-on
+        free node=n2 volume=local:781/vm-781-disk-1.qcow2
+    """,
+    "backups": """
+        create two=0; first: back-up job=daily copy=1; pin on=n2; write; second: back-up job=daily copy=1
+        test-backup state=second; write; back-up job=daily copy=1; prune-backups; delete-backup-job
+        delete-backup on=n2; damage state=first; undamage; set-zone hours=9; set-clock days=2
+        destroy; restore state=first
+    """,
+    "rescue": "create two=0; replicate; write; switch-off node=n2; rescue; switch-on; replicate",
+}
+"""Together with the two below, these reach every operation."""
+RESTIC_TOUR = "create two=0; back-up storage=local-restic; repair; write; go-back"
+CONTAINER_TOUR = "create two=0; update-image; first: snapshot; write; go-back state=first"
+
+_HOURLY = "add-job to=n2 rules=keep-hourly=24; add-job to=n3 rules=keep-hourly=24"
+_DAILY = "back-up job=daily copy=1 to=n2"
+FAULTS = {
+    "going back keeps a read-only disk": "create; snapshot; write; read-only; go-back",
+    "going back to a replica spares another disk with that key": """
+        create; replicate rules=2; add-disk key=scsi1; go-back; pass-time hours=25; replicate; replicate
+    """,
+    "going back to a replica names a disk that was deleted": "create; replicate; delete-disk; go-back",
+    "going back checks the space": """
+        create two=0 qcow2=0; fill; replicate; fill data=0; write; crowd; go-back?
+    """,
+    "a failover keeps the history in the old disks": f"""
+        create two=0; {_HOURLY}; replicate to=n2; write; pass-time; replicate to=n2; write; pass-time
+        migrate to=n2; replicate to=n1; replicate to=n3; fail-over to=n3; switch-on
+        replicate to=n2; replicate to=n1
+    """,
+    "deleting a job keeps the state before going back": "create two=0; replicate; write; go-back; delete-job",
+    "a failed test outlasts its node": f"""
+        create two=0; replicate; {_DAILY}; test-backup; write; {_DAILY}; test-backup on=n1 boots=0; write
+        fail-over; back-up job=daily
+    """,
+    "a pin outlasts a rescue": f"""
+        create two=0; replicate; {_DAILY} rules=keep-last=1; switch-off node=n2; pin; rescue; write
+        back-up job=daily rules=keep-last=1
+    """,
+    "a rescue keeps a disk that has moved": """
+        create; replicate; switch-off node=n2; move-disk key=scsi1 storage=second; write; rescue; switch-on
+        replicate
+    """,
+    "a rescue tells two guests with one id apart": """
+        create two=0; replicate; switch-off node=n2; destroy; create two=0; rescue; switch-on; replicate
+    """,
+    "a backup outlasts those of a clock that was ahead": """
+        create two=0; set-clock days=365; back-up job=daily; back-up job=daily; set-clock days=0; write
+        back-up job=daily; write; back-up job=daily
+    """,
+    "a backup outlasts those of another time zone": """
+        create two=0; back-up job=daily; back-up job=daily; set-zone hours=-5; write; back-up job=daily
+        write; back-up job=daily
+    """,
+    "correcting a clock that was behind ends no undo": """
+        create two=0; back-up; write; set-clock days=-2; go-back; set-clock days=0
+    """,
+    "a job prunes only its own backups": """
+        create two=0; back-up; write; back-up job=monthly; write; back-up job=daily; back-up job=daily
+    """,
+    "a restore keeps the snapshots": "create two=0; back-up; write; snapshot; write; restore",
+    "a restore keeps a newer disk with an older one's key": """
+        create; back-up; add-disk key=scsi1; restore; pass-time hours=25
+    """,
+    "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
+}
+"""Each of these is the shortest way to a loss that Kvorum must prevent."""
+RESTIC_FAULTS = {
+    "an unreadable record costs no pinned backup": """
+        create two=0; first: back-up storage=local-restic pin=1; write; back-up storage=local-restic
+        damage state=first; write; back-up? storage=local-restic; undamage
+    """,
+}

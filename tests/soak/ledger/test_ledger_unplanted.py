@@ -1,0 +1,13 @@
+"""Shows that the scripts of ``test_ledger_planted.py`` find nothing without their faults."""
+
+import pytest
+from ledger_walk import aimed_walk
+from system.together.test_ledger_planted import Fault, faults
+from three_nodes import ThreeNodes
+
+pytestmark = pytest.mark.timeout(1200)
+
+
+@faults
+async def test_it_passes(three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, fault: Fault) -> None:
+    await aimed_walk(three_nodes, caplog.records, fault.script)

@@ -1,0 +1,134 @@
+"""Tests the ledger (``tests/shared/ledger_walk.py``): it must find faults that are planted in Kvorum.
+
+Each fault comes with a script, which passes without it, and with the finding that it must cause.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import NamedTuple
+from unittest.mock import AsyncMock
+
+import pytest
+from ledger_walk import Finding, aimed_walk
+from three_nodes import ThreeNodes
+
+from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.restore import restore
+from kvorum.core.recovery import DaemonLog
+from kvorum.guests import snapshot_tree as tree
+from kvorum.keep import periods
+from kvorum.keep.permit import NOTHING, Permit
+from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.snapshots import undo
+from kvorum.operations.snapshots.disks import Disks
+from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.replication.copies import point_snapshots
+from kvorum.replication.copies.tenures import Tenure
+from kvorum.replication.records import replica
+from kvorum.replication.records.index import Index
+from kvorum.storage.kinds.directory import attributes
+
+pytestmark = pytest.mark.timeout(1200)
+Plant = Callable[[pytest.MonkeyPatch], None]
+LOST = "mark {} is lost"
+
+
+class Fault(NamedTuple):
+    plant: Plant
+    script: str
+    finding: str
+
+
+def returning(value: object, owner: object, name: str) -> Plant:
+    return lambda patch: patch.setattr(owner, name, lambda *_, **__: value)
+
+
+def forget_last_states(patch: pytest.MonkeyPatch) -> None:
+    rename = Index.renamed
+
+    def renamed(index: Index, *names: object) -> Index:
+        after = rename(index, *names)
+        return after if after == index else after.with_records(after.named().replicas, ())
+
+    patch.setattr(Index, "renamed", renamed)
+
+
+def free_undo_snapshot(patch: pytest.MonkeyPatch) -> None:
+    keep = undo.keeping
+
+    @contextlib.asynccontextmanager
+    async def keeping(ctx, vmid, *arguments, **options):
+        async with keep(ctx, vmid, *arguments, **options):
+            yield
+        for name, snapshot in tree.snapshots(ctx.service(GuestManager).registry.config(vmid)).items():
+            if snapshot.until:
+                await ctx.service(Snapshots).delete(vmid, name, NOTHING, who="root@pam", log=DaemonLog())
+
+    patch.setattr(undo, "keeping", keeping)
+
+
+def ignore_pins(patch: pytest.MonkeyPatch) -> None:
+    copies = Pruner.copies
+    patch.setattr(Pruner, "copies", lambda *given: [c._replace(is_pinned=False) for c in copies(*given)])
+    patch.setattr(attributes, "remove_sidecars", lambda *_: None)  # it would refuse a pinned file
+
+
+FAULTS = {
+    "a migration drops an earlier replica": Fault(
+        returning(False, point_snapshots, "_can_arrive"),
+        "create two=0; replicate rules=3; write; migrate to=n2",
+        LOST.format(1),
+    ),
+    "a rename forgets a last state": Fault(
+        forget_last_states,
+        "create two=0; replicate; write; fail-over; switch-on; replicate; migrate to=n1",
+        LOST.format(2),
+    ),
+    "a replica's undo point is not kept": Fault(
+        lambda patch: patch.setattr(replica, "UNDO_S", 0),
+        "create two=0; replicate; write; go-back; write; replicate; write; replicate",
+        LOST.format(2),
+    ),
+    "going back frees the undo snapshot": Fault(
+        free_undo_snapshot, "create two=0; snapshot; write; go-back", LOST.format(3)
+    ),
+    "pruning ignores pins": Fault(
+        ignore_pins,
+        "create two=0; back-up; pin; write; back-up rules=keep-last=1",
+        "mark 1 has lost the backup",
+    ),
+    "keep-hourly keeps one": Fault(
+        lambda patch: patch.setitem(periods.PERIODS, "keep-hourly", lambda at: ()),
+        "create two=0; replicate rules=keep-hourly=3; write; pass-time; replicate",
+        LOST.format(1),
+    ),
+    "a rollback does nothing": Fault(
+        lambda patch: patch.setattr(Disks, "roll_back", AsyncMock()),
+        "create two=0; snapshot; write; roll-back",
+        "went back to 's2', but lacks its mark 1",
+    ),
+    "history does not return after a failover": Fault(
+        returning((), Tenure, "points_left"),
+        "create two=0; replicate rules=keep-last=9; write; migrate to=n2; fail-over; switch-on; replicate",
+        LOST.format(1),
+    ),
+    "a restore destroys a disk that the backup lacks": Fault(
+        returning((), restore, "volume_references"),
+        "create two=0; back-up; add-disk; restore; pass-time hours=25",
+        LOST.format(2),
+    ),
+}
+faults = pytest.mark.parametrize("fault", FAULTS.values(), ids=[name.replace(" ", "-") for name in FAULTS])
+
+
+@faults
+async def test_the_ledger_finds(
+    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, fault: Fault
+) -> None:
+    fault.plant(three_nodes.patch)
+    three_nodes.patch.setattr(Permit, "check", lambda *_: None)  # the gates would stop some of these faults
+    with pytest.raises(Finding) as found:
+        await aimed_walk(three_nodes, caplog.records, fault.script)
+    assert fault.finding in found.value.finding, found.value
