@@ -177,13 +177,14 @@ def snapshot_jobs(base: Base) -> Part:
 
 @component(
     "backup.restore", "backup.restore_test", "operations.restoring", "operations.container.restore",
-    records=["{state}/restore-tests"], needs=["views"],
+    records=["{state}/restore-tests", "{state}/live-restores"], needs=["views"],
 )  # fmt: skip
 def restores(base: Base) -> Part:
     from kvorum.backup.restore.containers import RemoteContainers, StoredBlocks
     from kvorum.backup.restore.remote import Exports, RemoteArchives
     from kvorum.backup.restore.requests import RestoreWork
     from kvorum.backup.restore.restore import Restores
+    from kvorum.backup.restore.resuming import LiveRestores
     from kvorum.backup.restore_test.runner import RestoreTests
     from kvorum.container.volumes.views import Views
     from kvorum.operations.container.restore import BlockBackups, RemoteBackups
@@ -192,14 +193,16 @@ def restores(base: Base) -> Part:
 
     add, get, storages, state = base.services.add, base.services.get, base.storages, base.paths.state
     manager, unfinished = get(GuestManager), get(Unfinished)
-    local = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
+    live = LiveRestores(manager, storages, unfinished, base.tasks, state / "live-restores", state / "scratch")
+    base.participants.append(add(LiveRestores, live))
+    local = add(Restores, Restores(manager, storages, unfinished, live))
     remote = RemoteArchives(base.peers, base.paths.exports_run)
     add(Restoring, RestoreWork(local, remote))
     add(RemoteBackups, RemoteContainers(remote, get(Views)))
     add(BlockBackups, StoredBlocks(storages, get(Views)))
     removal = Removal(manager, storages, unfinished)
     tests = add(RestoreTests, RestoreTests(manager, storages, local, removal, state / "restore-tests"))
-    get(Recovery).add(tests.finisher)
+    get(Recovery).add(tests.finisher, live.finisher)
     return add(Exports, Exports(base.store, storages, base.paths.exports_run)).running()
 
 

@@ -368,12 +368,13 @@ async def test_damage_that_the_server_finds_in_an_older_backup_makes_the_next_on
     assert "backup is incremental" in site.log.text, "the same finding counts only once"
 
 
-async def test_a_live_restore_that_meets_a_damaged_chunk_leaves_no_vm(site):
+async def test_a_live_restore_that_meets_a_damaged_chunk_keeps_its_vm_locked(site):
     backup = await site.save()
     site.server.damage(site.disks["scsi1"][4 * MIB :])
-    with pytest.raises(BackupError, match=r"the chunk at 4 MiB of 'drive-scsi1'.*the VM is removed"):
+    with pytest.raises(BackupError, match=r"the chunk at 4 MiB of 'drive-scsi1'.*the VM is switched off"):
         await site.restore(backup.volid, site.disks, live=True)
-    await site.assert_no_vm()
+    manager = site.node.manager
+    assert manager.running(site.spare) is None and manager.registry.lock(site.spare) == "create"
 
 
 async def test_a_restore_test_keeps_its_result_on_the_server(site, monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import time
 from pathlib import Path
@@ -15,11 +16,16 @@ from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.backup.restore import live
+from kvorum.backup.restore.resuming import LiveRestores
+from kvorum.core import reconciler
+from kvorum.operations.disk_move import mirror
 from kvorum.operations.migration.history_sender import HistorySender
 from kvorum.qemu import seeding
 from kvorum.storage import Source
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.storages import STATUS_DEADLINE_S
+from kvorum.tasks import TaskRunner
 
 LIVE = {"target": "n2", "online": 1, "with-local-disks": 1}
 SIZE_MIB = 128
@@ -227,6 +233,46 @@ async def test_a_disk_that_is_larger_than_the_target_migrates_thin(
     await nodes.run("POST", f"{nodes.vm(100)}/status/stop")
     await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n1"})
     assert nodes.read(100) == 7 and allocated(image(nodes, 100)) < MIB
+
+
+@pytest.mark.parametrize("ending", ["resumed", "destroyed"])
+async def test_a_stopped_live_restore_to_a_thin_pool(three_nodes: ThreeNodes, ending: str) -> None:
+    cluster, real = three_nodes, live.mirror_to
+    await cluster.add_lvm()
+    await cluster.create(100, scsi0=f"local:{SIZE_MIB / 1024}", start=1)
+    await write(cluster, 1, 0, 3)
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "compress": "zstd"})
+    [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    is_copied = asyncio.Event()
+
+    async def stand_still(starter: Any, guest: Any, key: str, *rest: Any) -> None:
+        await real(starter, guest, key, *rest)
+        if not is_copied.is_set():
+            await mirror.cancel_job(guest.monitor, key)
+            await write(cluster, 0, 0, vmid=101)
+            await write(cluster, 2, 2, 2, vmid=101)
+            is_copied.set()
+            await asyncio.Event().wait()
+
+    cluster.patch.setattr(live, "mirror_to", stand_still)
+    restore = {"vmid": 101, "archive": backup["volid"], "storage": "thin", "live-restore": 1}
+    upid = await cluster.call("POST", "/nodes/n1/qemu", restore)
+    await asyncio.wait_for(is_copied.wait(), 120)
+    await cluster.call("DELETE", f"/nodes/n1/tasks/{upid}")
+    await cluster["n1"].service(TaskRunner).wait(upid, 120)
+    state = cluster["n1"].service(LiveRestores)._intents.directory
+    assert len(list(state.iterdir())) == 2
+    if ending == "destroyed":
+        await cluster.run("DELETE", "/nodes/n1/qemu/101", {"skiplock": 1})
+    else:
+        await cluster["n1"].restart_daemon()
+        async with asyncio.timeout(120):
+            await reconciler.until(lambda: asyncio.to_thread(lambda: not any(state.iterdir())), every_s=0.1)
+        assert image(cluster, 101).read_bytes() == pattern(0, 1, 2, 2, size_mib=SIZE_MIB)
+        assert allocated(image(cluster, 101)) < 8 * MIB
+    assert not any(state.iterdir())
+    disks = await cluster.call("GET", "/nodes/n1/storage/thin/content")
+    assert len(disks) == (ending == "resumed")
 
 
 @pytest.mark.parametrize("way", ["move", "clone", "migration", "live restore"])

@@ -1,6 +1,6 @@
 """Tests live restore, in which the VM starts at once.
 
-In the end, the VM either has all its disks or is removed.
+In the end, the VM has all its disks, also after an interruption.
 """
 
 from __future__ import annotations
@@ -24,11 +24,16 @@ from skips import needs_qemu
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore import live
 from kvorum.backup.restore.restore import Restores
+from kvorum.backup.restore.resuming import MAX_FAILURES, LiveRestores
+from kvorum.core import recovery
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.ids import VolumeId
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.operations.disk_move import mirror
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.qemu.guest import RunningGuest
+from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = needs_qemu
@@ -58,6 +63,7 @@ class Restored:
         self.write()
         node = self.node
         self.restores = node.services.get(Restores)
+        self.live = node.services.get(LiveRestores)
 
     def write(self, start: bytes = b"") -> None:
         """Writes the archive. The first disk begins with ``start``."""
@@ -66,8 +72,8 @@ class Restored:
         disks = {"drive-scsi0": first, "drive-scsi1": second, "drive-virtio2": third}
         write_archive(self.archive, CONFIG, disks)
 
-    async def restore(self, vmid: int = 101) -> None:
-        prepared = await self.restores.prepare(RestoreOptions(vmid, "", live=True), str(self.archive))
+    async def restore(self, vmid: int = 101, name: str = "") -> None:
+        prepared = await self.restores.prepare(RestoreOptions(vmid, name, live=True), str(self.archive))
         await self.restores.restore(prepared, who="root@pam", log=self.log)
 
     def read(self, key: str, *commands: str) -> None:
@@ -77,7 +83,34 @@ class Restored:
         for command in commands:
             image_io(kind.path(volume), kind.format(volume), command)
 
+    async def recover(self, task_log: Lines | None = None) -> bool:
+        """Calls the finisher, and awaits the task that it starts. Returns whether there was one."""
+        tasks = self.live._tasks
+        await self.live.finisher.finish(task_log)
+        upids = [str(upid) for upid in tasks._running]
+        for upid in upids:
+            print(await tasks.wait(upid, 120))
+        return bool(upids)
+
+    def assert_waits(self) -> None:
+        assert self.node.manager.running(101) is None and self.node.manager.registry.lock(101) == "create"
+
+    async def assert_resumed(self) -> None:
+        manager = self.node.manager
+        assert manager.registry.lock(101) == "" and await manager.require_running(101).refresh() == "running"
+        await manager.stop(101)
+        self.read("scsi0", "read -P 0 1M 1M", "read -P 1 2M 2M", "read -P 9 6M 64k")
+        self.read("scsi1", "read -P 2 0 2M")
+        self.read("virtio2", "read -P 3 1M 3M")
+        assert len(list(self.world.root.glob("local/images/101/*"))) == 3
+        self.assert_no_overlay()
+
+    def assert_no_overlay(self) -> None:
+        assert not list(self.world.root.rglob(".live-restore-*"))
+        assert not list(self.node.paths.state.glob("live-restores/*"))
+
     def assert_nothing_left(self) -> None:
+        self.assert_no_overlay()
         assert self.node.manager.running(101) is None and not self.node.manager.registry.exists(101)
         assert not list(self.world.root.glob("local/images/*/*"))
         assert not list(self.world.root.glob("scratch/*"))
@@ -137,6 +170,7 @@ async def test_a_vm_reads_and_writes_while_its_disks_are_restored(
     restored.read("scsi1", "read -P 2 0 2M")
     restored.read("virtio2", "read -P 3 1M 3M", "read -P 0 5M 3M")
     assert not list((restored.world.nodes["n1"].paths.state / "scratch").iterdir())
+    restored.assert_no_overlay()
 
 
 async def test_a_vm_that_switches_itself_off_is_restored_too(
@@ -162,30 +196,124 @@ async def ends(guest: RunningGuest) -> None:
     await guest.process.kill()
 
 
-@pytest.mark.parametrize("interrupt", [cancelled, ends])
-async def test_nothing_but_the_backup_is_left_after_an_interruption(
+async def loses_the_backup(guest: RunningGuest) -> None:
+    raise GuestError("storage 'nas' does not answer")
+
+
+def after_a_write(
+    act: Callable[[RunningGuest], Awaitable[None]],
+) -> Callable[[RunningGuest], Awaitable[None]]:
+    """The first write zeroes data that the new volume has got already."""
+
+    async def write_then_act(guest: RunningGuest) -> None:
+        await mirror.cancel_job(guest.monitor, "scsi0")
+        await io(guest, "scsi0", "write -z 1M 1M")
+        await write_and_flush(guest)
+        await act(guest)
+
+    return write_then_act
+
+
+@pytest.mark.parametrize("interrupt", [cancelled, ends, loses_the_backup])
+async def test_an_interrupted_restore_keeps_the_flushed_writes_and_resumes(
     restored: Restored, monkeypatch: pytest.MonkeyPatch, interrupt: Callable[[RunningGuest], Awaitable[None]]
 ) -> None:
-    before_mirroring(monkeypatch, interrupt)
-    with pytest.raises((BackupError, asyncio.CancelledError), match=r"the backup is unchanged$|^$"):
+    with (
+        monkeypatch.context() as patch,
+        pytest.raises((BackupError, asyncio.CancelledError), match=r"keeps|^$"),
+    ):
+        when_in_sync(patch, after_a_write(interrupt))
         await restored.restore()
-    restored.assert_nothing_left()
+    restored.assert_waits()
+    assert len(list(restored.world.root.glob("local/images/.live-restore-*"))) == 2
+    if interrupt is cancelled:
+        assert not await restored.recover()
+        assert await restored.recover(restored.log)
+    else:
+        restored.archive.rename(away := restored.world.root / "away")
+        assert not await restored.recover()
+        away.rename(restored.archive)
+        assert await restored.recover()
+    await restored.assert_resumed()
 
 
-async def test_the_next_daemon_ends_and_removes_a_vm_whose_restore_was_interrupted(
+@pytest.mark.parametrize("qemu", ["is killed", "survives"])
+async def test_the_next_daemon_resumes_a_restore(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch, qemu: str
+) -> None:
+    async def die(guest: RunningGuest) -> None:
+        await write_and_flush(guest)
+        await io(guest, "scsi0", "write -z 1M 1M")
+        await io(guest, "scsi0", "flush")
+        if qemu == "is killed":
+            await guest.process.kill()
+        raise Died
+
+    node = restored.node
+    with monkeypatch.context() as patch, pytest.raises(Died):
+        when_in_sync(patch, die)
+        patch.setattr(node.unfinished, "_clean_up", AsyncMock())
+        await restored.restore()
+    folders = (node.paths.state / "live-restores", node.paths.state / "scratch")
+    restored.live._holds.pop(101).close()  # the old daemon's memory is gone
+    restored.live = LiveRestores(node.manager, node.storages, node.unfinished, restored.live._tasks, *folders)
+    await node.unfinished.recover_interrupted()
+    assert node.manager.running(101) is None and await restored.recover()
+    await restored.assert_resumed()
+
+
+async def test_a_waiting_vm_holds_its_backup_and_can_only_be_destroyed(
     restored: Restored, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def dies(*_: object, **__: object) -> None:
-        return
+    node, volume = restored.node, VolumeId("local", "backup/vzdump-qemu-104-2026_03_13-21_00_04.vma.zst")
+    before_mirroring(monkeypatch, ends)
+    with pytest.raises(BackupError):
+        await restored.restore(name=str(volume))
+    with pytest.raises(VolumeNeeded):
+        await node.storages.volumes.check_unneeded(volume)
+    config = node.manager.registry.config(101)
+    await node.manager.registry.replace(config, config.edit({}, frozenset({"lock"})), who="root@pam")
+    assert not await restored.recover()
+    with pytest.raises(GuestError, match="disks of VM 101 are incomplete"):
+        await node.manager.start(101)
+    async with node.manager.gate.hold(Operation(Kind.DESTROY, 101, Origin.USER)):
+        await node.manager.registry.remove(101, "root@pam")
+    restored.assert_no_overlay()
+    await node.storages.volumes.check_unneeded(volume)
 
-    unfinished = restored.node.unfinished
-    before_mirroring(monkeypatch, cancelled)
-    with monkeypatch.context() as patch, pytest.raises(asyncio.CancelledError):
-        patch.setattr(unfinished, "_clean_up", dies)
+
+async def test_the_writes_stay_if_the_configuration_is_lost(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before_mirroring(monkeypatch, ends)
+    with pytest.raises(BackupError):
         await restored.restore()
-    assert restored.node.manager.running(101) is not None
-    assert restored.node.manager.registry.lock(101) == "create"
-    await unfinished.recover_interrupted()
+    await restored.node.manager.registry.remove(101, "root@pam")
+    assert not await restored.recover(restored.log) and "put it back" in restored.log.text
+    assert len(list(restored.world.root.rglob(".live-restore-*"))) == 2
+
+
+async def test_a_restore_that_keeps_failing_stops_booting_the_vm(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recovery, "RETRY_S", 0)
+    monkeypatch.setattr(live, "mirror_to", failing := AsyncMock(side_effect=GuestError("I/O error")))
+    with pytest.raises(BackupError):
+        await restored.restore()
+    for _ in range(MAX_FAILURES + 1):
+        await restored.recover()
+    assert failing.call_count == MAX_FAILURES
+    restored.assert_waits()
+
+
+async def test_a_vm_that_has_never_run_is_removed(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        restored.node.manager.starter, "start", AsyncMock(side_effect=GuestError("no memory"))
+    )
+    with pytest.raises(BackupError, match="no memory; the VM is removed"):
+        await restored.restore()
     restored.assert_nothing_left()
 
 
@@ -233,6 +361,9 @@ async def test_the_volumes_have_every_flushed_write_if_the_daemon_dies_after_the
         assert await guest.refresh() == "running" and not await mirror.jobs(guest.monitor)
     guest.process.signal(signal.SIGKILL)
     await guest.process.ended.wait()
+    await manager.end(101, "the test has killed it")
+    assert not await restored.recover()
+    restored.assert_no_overlay()
     restored.read("scsi0", "read -P 1 1M 3M", "read -P 9 6M 64k")
     restored.read("virtio2", "read -P 3 1M 3M")
 
@@ -245,9 +376,9 @@ async def test_a_copy_that_fails_after_it_was_in_sync_is_not_committed(
         await write_and_flush(guest)
 
     when_in_sync(monkeypatch, fail)
-    with pytest.raises(BackupError, match="the VM is removed") as raised:
+    with pytest.raises(BackupError, match="the VM is switched off") as raised:
         await restored.restore()
-    restored.assert_nothing_left()
+    restored.assert_waits()
     assert "scsi0: the copy was interrupted" in str(raised.value)
 
 

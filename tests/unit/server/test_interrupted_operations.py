@@ -103,7 +103,7 @@ STUCK = {
         f"damaged {name}": Left("check the file, then remove it", files={f"state/{name}.json": "["})
         for name in (
             "half-made/a", "renames/a", "unfinished/a", "incoming/100", "backups/100", "restore-tests/100",
-            "boot-tests/vms/100", "cluster-change", "qdevice-change", "imports/a",
+            "boot-tests/vms/100", "cluster-change", "qdevice-change", "imports/a", "live-restores/100",
         )
     },
 }  # fmt: skip

@@ -1,14 +1,15 @@
 """Restores a VM while it runs. The VM starts at once, and reads from the backup until its disks are restored.
 
 1. A worker process serves the backup's disks over NBD.
-2. QEMU starts with an empty overlay on top of each served disk. The VM's writes go to the overlays.
+2. QEMU starts with an empty overlay on top of each served disk. The VM's writes go to the overlays,
+   which are durable files.
 3. QEMU mirrors each disk to its new volume.
 4. When all mirrors are in sync, the VM is paused, and the new volumes are flushed.
 5. The configuration is unlocked, QEMU switches to the new volumes, and the VM is resumed.
 
-Until the last step, the configuration has the lock ``create``. If the restore stops earlier for any reason,
-the VM is killed and removed, like every VM whose creation was interrupted (``Unfinished``). The backup is
-never modified.
+Until the last step, the configuration has the lock ``create``. If the restore stops earlier, the VM is
+switched off (``Unfinished``). A VM that has never run is removed. Any other one stays, because the backup and
+the overlays together are its disks, and ``resuming`` repeats the steps. The backup is never modified.
 """
 
 from __future__ import annotations
@@ -17,14 +18,18 @@ import asyncio
 import contextlib
 import tempfile
 from collections.abc import AsyncIterator, Sequence
-from functools import partial
 from pathlib import Path
 from urllib.parse import quote
+
+import msgspec
 
 from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.blocks.nbd import NbdClient
+from kvorum.core import durable
+from kvorum.core.guest_errors import GuestError
+from kvorum.core.intents import Intent
 from kvorum.guests.config import Disk
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
@@ -34,6 +39,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move import switch
 from kvorum.operations.disk_move.move import mirror_to
 from kvorum.operations.volumes.settling import run_to_completion
+from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages
 from kvorum.storage.images import operations
@@ -43,15 +49,52 @@ from kvorum.storage.space import Room
 _COPY_BYTES = 4 << 20
 
 
+class Overlay(msgspec.Struct, frozen=True, kw_only=True):
+    """The file with the VM's writes to one disk."""
+
+    key: str
+    device: str
+    """The disk's name in the backup."""
+    size_bytes: int
+    path: str
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    """The record of a live restore on its node. **A stored format.** It has no passwords."""
+
+    vmid: int
+    volume: str
+    """The backup's volume id, or "" for a file that the user has named by its path."""
+    path: str
+    """The backup's file, or "" if it is in a repository or on a backup server."""
+    overlays: tuple[Overlay, ...]
+    who: str
+    pool: str = ""
+    rate_kib_s: int = 0
+    has_run: bool = False
+    """Whether the VM may have written to the overlays."""
+    is_copied: bool = False
+    """Whether the volumes were complete and durable. If the VM has no lock too, the restore is done."""
+
+
 class LiveRestore:
-    """Starts one VM from a backup, and restores its disks.
+    """Starts one VM from a backup, and restores its disks. ``intent`` has the ``Record``.
 
     The caller has exclusive access to the VM (``GuestManager.exclusive``), and has allocated its volumes.
     """
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, config: VmConfig, scratch: Path, log: TaskLog
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        config: VmConfig,
+        intent: Intent[Record],
+        scratch: Path,
+        log: TaskLog,
     ) -> None:
+        assert intent.record is not None
+        self._intent = intent
+        self._record = intent.record
         self._manager = manager
         self._storages = storages
         self._config = config
@@ -61,25 +104,23 @@ class LiveRestore:
         self._socket = manager.starter.files.path(config.vmid, "archive")
 
     async def run(
-        self, archive: Archive, disks: Sequence[ArchiveDisk], room: Room, rate_kib_s: int, who: str
+        self, archive: Archive, copied: Sequence[ArchiveDisk], room: Room, operation: VolumeOperation
     ) -> None:
         """Start the VM, and return when it no longer needs the archive. Raises ``KvorumError``.
 
-        After an error, the caller removes the VM if it still has the lock ``create``.
+        ``copied`` are the disks to restore before the start. After an error, the clean-up of ``operation``
+        switches the VM off if it still has the lock ``create``.
         """
         await asyncio.to_thread(self._scratch.mkdir, 0o700, True, True)
         async with self._served(archive):
-            mirrored = [archived for archived in disks if _can_be_mirrored(self._config, archived.key)]
-            for archived in disks:
-                if archived not in mirrored:
-                    await room.guard(self._copy(archived))
-            guest = await self._start(mirrored)
-            for archived in mirrored:
-                disk = self._config.disks[archived.key]
-                await room.guard(
-                    mirror_to(self._manager.starter, guest, archived.key, disk, self._log, rate_kib_s)
-                )
-            await run_to_completion(self._complete(guest, mirrored, who))
+            for archived in copied:
+                await room.guard(self._copy(archived))
+            guest = await self._start(operation)
+            keys, rate = [each.key for each in self._record.overlays], self._record.rate_kib_s
+            for key in keys:
+                disk = self._config.disks[key]
+                await room.guard(mirror_to(self._manager.starter, guest, key, disk, self._log, rate))
+            await run_to_completion(self._complete(guest, keys))
         await hooks.run_or_warn(self._storages, self._config, Phase.POST_START, self._log.line)
 
     @contextlib.asynccontextmanager
@@ -107,38 +148,52 @@ class LiveRestore:
             async with self._storages.volumes.writing(volume, "a restore") as target:
                 await convert(Path(file.name), "raw", target.as_target(is_zero=True))
 
-    async def _start(self, disks: Sequence[ArchiveDisk]) -> RunningGuest:
+    async def _start(self, operation: VolumeOperation) -> RunningGuest:
         registry, log_line = self._manager.registry, self._log.line
         config = await next_start.applied(registry, self._storages, self._config, log_line)
         await hooks.run(self._storages, config, Phase.PRE_START, log_line)
         self._config = config = await next_start.with_cloudinit(registry, self._storages, config, log_line)
-        # The overlays' files are deleted once QEMU has opened them, so their space is freed when QEMU closes
-        # them.
-        with tempfile.TemporaryDirectory(dir=self._scratch) as folder:
-            overlays = {}
-            for archived in disks:
-                path = Path(folder, f"{archived.key}.qcow2")
-                url = f"nbd+unix:///{quote(archived.device)}?socket={quote(str(self._socket))}"
-                await operations.overlay(path, url, "raw")
-                # The VM's writes need not be durable yet, because the VM is removed after a power failure.
-                options = {**config.disks[archived.key].options, "format": "qcow2", "cache": "unsafe"}
-                overlays[archived.key] = str(Disk(str(path), options))
-            guest = await self._manager.starter.start(config.edit(overlays))
+        overlays = {}
+        for each in self._record.overlays:
+            if not self._record.has_run:
+                await self._create(each)
+            overlays[each.key] = str(Disk(each.path, {**config.disks[each.key].options, "format": "qcow2"}))
+        await durable.in_thread(
+            operation.write, msgspec.structs.replace(operation.note, runs_from_backup=True)
+        )
+        guest = await self._manager.starter.start(config.edit(overlays))
         guest.config = config
         self._manager.adopt(guest)
         # If the VM shuts itself down, its QEMU must keep running until the disks are restored.
         await guest.monitor.execute("set-action", {"shutdown": "pause"})
+        # From here on, an interruption must not remove the VM.
+        await durable.in_thread(operation.write, msgspec.structs.replace(operation.note, creates_guest=False))
+        await self._note(has_run=True)
         await guest.resume()
         if warning := self._manager.starter.emulation_warning(guest):
             log_line(warning)
         log_line(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")
         return guest
 
-    async def _complete(self, guest: RunningGuest, disks: Sequence[ArchiveDisk], who: str) -> None:
+    async def _create(self, overlay: Overlay) -> None:
+        path = Path(overlay.path)
+        url = f"nbd+unix:///{quote(overlay.device)}?socket={quote(str(self._socket))}"
+        await operations.overlay(path, url, "raw")
+        await asyncio.to_thread(path.chmod, 0o600)
+        await asyncio.to_thread(operations.make_durable, path)
+
+    async def _note(self, **changes: bool) -> None:
+        self._record = msgspec.structs.replace(self._record, **changes)
+        await save(self._intent, self._record)
+
+    async def _complete(self, guest: RunningGuest, keys: Sequence[str]) -> None:
         """Remove the lock ``create`` from the configuration, and switch QEMU over to the new volumes."""
         unlocked = self._config.edit({}, frozenset({"lock"}))
-        commit = partial(self._manager.registry.replace, self._config, unlocked, who=who)
-        keys = [archived.key for archived in disks]
+
+        async def commit() -> None:
+            await self._note(is_copied=True)
+            await self._manager.registry.replace(self._config, unlocked, who=self._record.who)
+
         await switch.commit_and_switch(self._manager.starter, guest, keys, unlocked, commit, self._log)
         self._config = unlocked
         await guest.monitor.execute("set-action", {"shutdown": "poweroff"})
@@ -146,7 +201,16 @@ class LiveRestore:
             await self._manager.end(guest.vmid, "the guest has shut down")
 
 
-def _can_be_mirrored(config: VmConfig, key: str) -> bool:
+async def save(intent: Intent[Record], record: Record) -> None:
+    """Write a record durably. Raises ``GuestError``."""
+    try:
+        await durable.in_thread(intent.write, record)
+    except OSError as error:
+        raise GuestError(f"VM {record.vmid}: can't write '{intent.path}': {error.strerror}") from error
+
+
+def can_be_mirrored(config: VmConfig, key: str) -> bool:
+    """Returns whether a disk is restored while the VM runs."""
     return key in config.bus_disks and not config.disks[key].flag("ro")
 
 

@@ -24,15 +24,15 @@ from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.pieces import PIECE_BYTES
-from kvorum.backup.restore.live import LiveRestore
 from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
 from kvorum.backup.restore.remote import RemoteArchive
+from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Content, Extract, Extracted, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.blocks import storage_daemon
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, step
@@ -104,11 +104,10 @@ class Restores:
         manager: GuestManager,
         storages: Storages,
         unfinished: Unfinished,
-        scratch: Path,
+        live: LiveRestores,
     ) -> None:
-        """``scratch`` is the directory that holds a guest's writes during a live restore."""
         self._manager = manager
-        self._scratch = scratch
+        self._live = live
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
@@ -202,7 +201,7 @@ class Restores:
                 if options.keeps_present:
                     after = tree.with_snapshots_of(before, after)
                 if options.live:
-                    await self._restore_live(prepared, before, after, room, rate_kib_s, who, log)
+                    await self._restore_live(prepared, before, after, room, operation, rate_kib_s, who, log)
                 else:
                     await room.guard(self._extract(prepared, new_disks, rate_kib_s, log))
                     await self._manager.gate.commit_new_disks(restoring, before, after, permit)
@@ -314,6 +313,7 @@ class Restores:
         before: VmConfig,
         after: VmConfig,
         room: Room,
+        operation: VolumeOperation,
         rate: int,
         who: str,
         log: TaskLog,
@@ -322,20 +322,10 @@ class Restores:
         assert not isinstance(prepared.archive, RemoteArchive), "a live restore reads only local backups"
         locked = after.edit({"lock": CREATE_LOCK})
         await self._registry.replace(before, locked, who=who, passwords=prepared.plan.passwords)
-        restore = LiveRestore(self._manager, self._storages, locked, self._scratch, log)
-        work = restore.run(prepared.archive, prepared.plan.disks, room, rate, who)
-        source = self._source_storage(prepared.archive)
-        try:
-            await (source.run_with_watchdog(work) if source is not None else work)
-        except KvorumError as error:
-            fate = "the VM is removed, with what it has written since its start"
-            if self._registry.exists(after.vmid) and self._registry.lock(after.vmid) != CREATE_LOCK:
-                fate = "the VM stays, because its disks are completely restored; check that it runs"
-            elif isinstance(error, OutcomeUnknown):
-                fate = f"unless the cluster has recorded the end of the restore, {fate}"
-            raise BackupError(
-                f"the live restore of VM {after.vmid} failed: {error}; {fate}; the backup is unchanged"
-            ) from error
+        backup = (prepared.archive, prepared.options, prepared.plan.disks)
+        await self._live.run(
+            *backup, locked, room=room, operation=operation, rate_kib_s=rate, who=who, log=log
+        )
 
     async def _extract(
         self, prepared: Prepared, new_disks: Mapping[str, Disk], rate_kib_s: int, log: TaskLog

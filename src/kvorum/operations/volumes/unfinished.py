@@ -123,6 +123,8 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     is_confirmed: bool = False
     """Whether a migration's target has confirmed that it has the complete disks."""
     is_container: bool = False
+    runs_from_backup: bool = False
+    """Whether a live restore has started the guest. The clean-up switches it off, and keeps it."""
 
     @property
     def type(self) -> GuestType:
@@ -217,7 +219,9 @@ class VolumeOperation:
     def needs_cleanup(self) -> bool:
         """Whether the operation has recorded anything that may need cleaning up."""
         note = self.note
-        return not self.is_finished and (bool(note.volumes or note.reassigned) or note.creates_guest)
+        return not self.is_finished and bool(
+            note.volumes or note.reassigned or note.creates_guest or note.runs_from_backup
+        )
 
     def record_volume(self, volume: VolumeId | None) -> None:
         """Add a volume to the record before the volume is created. This call blocks.
@@ -463,7 +467,7 @@ class Unfinished:
                     return None
                 permit = rules.duplicate(things, is_elsewhere=is_copied)
             if not committed:
-                if note.creates_guest and self._is_being_created(note.vmid):
+                if (note.creates_guest or note.runs_from_backup) and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
                 await self._restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
             if note.creates_guest and await self._remove_configuration(note.vmid):
