@@ -11,7 +11,7 @@ from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missin
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.storage import backup_news, old_keys, pins, postponed, prune
+from kvorum.storage import backup_news, pins, postponed, prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
@@ -85,6 +85,8 @@ def _remove_node(text: str, node: RemovedNode) -> str:
 
     The password of a restic repository is kept, because the backups can't be read without it.
     """
+    from kvorum.storage import old_keys  # most nodes never need this code
+
     new, store = _NODES.remove(text, node), node.edit.store
     remaining = {section.id for section in parse_sections(new).sections}
     for entry in StorageConfig.parse(text).entries if new != text else ():
@@ -117,7 +119,8 @@ FILES = (
         remove_node=_remove_node,
     ),
     *map(
-        ClusterFile, (*PASSWORD_FILES, *keyring.FILES, old_keys.FILE, OWN_CONF, CLUSTER_CONF, postponed.FILE)
+        ClusterFile,
+        (*PASSWORD_FILES, *keyring.FILES, keyring.KEPT_FILE, OWN_CONF, CLUSTER_CONF, postponed.FILE),
     ),
     ClusterFile(
         pins.FILE,

@@ -14,11 +14,10 @@ from kvorum.keep import rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.pbs import keyring
-from kvorum.storage.kinds.pbs.settings import PORT
+from kvorum.storage.kinds.pbs.server import PORT
 from kvorum.storage.passwords import password_of, paths_of
 from kvorum.store import Edit, Store
 
-FILE = f"{keyring.OLD_KEYS}/{{name}}.json"
 _NAME = re.compile(r".+\.([0-9]{1,12})\.json")
 
 
@@ -55,7 +54,7 @@ def add(edit: Edit, storage: str, kept: Kept) -> None:
     """Store secrets as the newest ones of their place."""
     if kept != newest(edit.store, kept.place):
         number = max((number for number, _ in _files(edit.store)), default=0) + 1
-        edit.write(FILE.format(name=f"{storage}.{number}"), msgspec.json.encode(kept) + b"\n")
+        edit.write(keyring.KEPT_FILE.format(name=f"{storage}.{number}"), msgspec.json.encode(kept) + b"\n")
 
 
 def newest(store: Store, place: str) -> Kept:

@@ -28,6 +28,8 @@ KEY_FILE = f"{FOLDER}/{{name}}.enc"
 MASTER_FILE = f"{FOLDER}/{{name}}.master.pem"
 OLD_KEYS = f"{FOLDER}/old-keys"
 FILES = (KEY_FILE, MASTER_FILE, f"{OLD_KEYS}/{{name}}.enc")
+KEPT_FILE = f"{OLD_KEYS}/{{name}}.json"
+"""See ``storage.old_keys``."""
 _OLD_NAME = re.compile(r"(.+)\.([0-9]{1,12})\.enc")
 _UNDATED = 1_000_000_000
 """A smaller ``TIME`` only counts the keys that have come from elsewhere."""
