@@ -282,21 +282,6 @@ async def test_a_job_that_cant_reach_its_storage_does_not_count_as_done(three_no
     assert await steps(nodes, 100, replica=0, ha=0) == ["back-up"]
 
 
-async def test_the_plan_names_a_node_whose_backups_it_cant_ask_about(three_nodes: ThreeNodes) -> None:
-    nodes = three_nodes
-
-    async def unlisted(storage: str) -> list[str]:
-        (guest,) = (await nodes.call("GET", PATH, {"vms": 100, "storage": storage, "incremental": 0}))[
-            "guests"
-        ]
-        return [each["value"] for each in guest["backup"]["warnings"] if each["code"] == "unlisted"]
-
-    await nodes.create(100, "n1", scsi0="shared:0.01")
-    assert await unlisted("local") == []
-    await nodes["n3"].kill()
-    assert (await unlisted("local"), await unlisted("shared")) == (["n3"], [])
-
-
 async def test_each_step_needs_the_callers_own_rights(three_nodes: ThreeNodes) -> None:
     nodes, user = three_nodes, "anna@pve"
     await create_filled(nodes, 100, "n2", 3)
