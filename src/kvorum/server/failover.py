@@ -129,7 +129,7 @@ def replication(base: Base) -> Part:
         sessions,
         _verifier(base),
         spent,
-        add(StrayPoints, StrayPoints(store, receiver, sender, inventory)),
+        add(StrayPoints, StrayPoints(store, storages, receiver, sender, inventory)),
     )
     _watch_replicas(base, get(Conditions))
     others = [
@@ -211,7 +211,7 @@ def _watch_replicas(base: Base, conditions: Conditions) -> None:
     checks.add("replication", find, every_s=TICK_S)
     checks.add(
         "kept-copies",
-        partial(copy_problems.find_problems, store, base.storages, get(LastStates)),
+        partial(copy_problems.find_problems, store, base.storages, get(LastStates), get(Receiver).replicas),
         every_s=TICK_S,
     )
     thinned = partial(copy_problems.find_thinned, store, get(Receiver).replicas, get(Follower).gave_way_at)

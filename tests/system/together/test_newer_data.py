@@ -21,6 +21,7 @@ from kvorum.replication.jobs import doubts
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Delete, Write
 from kvorum.vm.synchronous.graph import Graph
@@ -38,7 +39,9 @@ async def kept_problems(cluster: ThreeNodes) -> list[str]:
     causes = set()
     for node in (cluster["n1"], cluster["n2"]):
         found = await find_problems(
-            node.service(GuestManager).store, *map(node.service, (Storages, LastStates))
+            node.service(GuestManager).store,
+            *map(node.service, (Storages, LastStates)),
+            node.service(Receiver).replicas,
         )
         causes |= {problem.values["cause"] for problem in found if problem.code == "replica-kept"}
     return sorted(causes)

@@ -101,7 +101,8 @@ async def test_the_disks_stay_if_a_plan_has_said_so(three_nodes):
     assert "remark" not in state
 
 
-async def test_the_state_that_is_kept_for_a_day_outlasts_its_job_for_that_day(three_nodes):
+@pytest.mark.parametrize("end", ["its day", "space"])
+async def test_the_state_that_is_kept_for_a_day_outlasts_its_job(three_nodes, end):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL, start=1)
     await add_job(cluster, 0, "n2", "keep-last=3")
@@ -116,7 +117,10 @@ async def test_the_state_that_is_kept_for_a_day_outlasts_its_job_for_that_day(th
     cluster.patch.setattr("kvorum.keep.replicas.undoes", lambda *_: False)  # as after a jump of the clock
     await sweep(cluster)
     assert row["copy"] in await listed(cluster)
-    cluster.patch.setattr(ReplicaHolds, "of", lambda *_: NO_HOLDS)
+    if end == "space":
+        cluster.patch.setattr(stray_points, "is_short", AsyncMock(return_value=True))
+    else:
+        cluster.patch.setattr(ReplicaHolds, "of", lambda *_: NO_HOLDS)
     await sweep(cluster)
     assert [name for name in cluster["n2"].images() if name.startswith("vm-100-")] == []
 

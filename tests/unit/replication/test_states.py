@@ -13,6 +13,7 @@ from kvorum.replication.records import primary
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.numbering import Numbering
 from kvorum.replication.records.record import Copy, Role, Sync
+from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.records.states import MAX_TIMELINES, History, Relation, relation
 
 DISK = "local:100/vm-100-disk-0.qcow2"
@@ -75,10 +76,22 @@ def test_a_stale_source_warns_that_its_guest_may_have_failed_over() -> None:
     assert "it will use them; node 'n2' is unknown: the VM may have moved there" in survey.summary()
 
 
-@pytest.mark.parametrize(("avail", "named"), [(11, []), (10, ["101 last, 100 last"])])
+@pytest.mark.parametrize(("avail", "named"), [(11, []), (10, ["101 last, 100 last, 102 aside"])])
 async def test_kept_copies_are_named_when_their_storage_is_nearly_full(avail: int, named: list[str]) -> None:
     states = [LastState(vmid=n, job="", snapshot="last", volumes={"scsi0": DISK}, size=n) for n in (100, 101)]
     storages = Mock(config=lambda: Mock(entries=[Mock(id="local")]))
     storages.space.look = AsyncMock(return_value={"local": Mock(total=100, avail=avail)})
-    problems = await find_problems(MemoryStore("n1"), storages, Mock(all=AsyncMock(return_value=states)))
+    replicas = [
+        Replica(
+            job="102-0",
+            vmid=102,
+            guest="",
+            all_volumes=(DISK,),
+            points=(Point(id=id, at=1, disks={}),),
+            abandoned=id == "aside",
+        )
+        for id in ("aside", "of a job")
+    ]
+    last_states = Mock(all=AsyncMock(return_value=states))
+    problems = await find_problems(MemoryStore("n1"), storages, last_states, Mock(all=lambda: replicas))
     assert [problem.values["copies"] for problem in problems] == named

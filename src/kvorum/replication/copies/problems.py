@@ -13,7 +13,6 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import sync_job
-from kvorum.replication.records.index import LastState
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages
 from kvorum.store import Store
@@ -62,7 +61,9 @@ REPLICA_KEPT_SPACE = ProblemType(
 )
 
 
-async def find_problems(store: Store, storages: Storages, last_states: LastStates) -> list[Problem]:
+async def find_problems(
+    store: Store, storages: Storages, last_states: LastStates, replicas: Replicas
+) -> list[Problem]:
     """Returns the problems of the copies on this node, and of those that its primaries may lack."""
     states, registry = await last_states.all(), Registry(store)
     kept = {(state.vmid, store.node, state.reason) for state in states if state.reason in REASONS}
@@ -70,11 +71,17 @@ async def find_problems(store: Store, storages: Storages, last_states: LastState
         if (record := primary.stored(store, vmid)) is not None and record.primary == store.node:
             kept |= {(vmid, copy.node, Reason.DOUBTED) for copy in record.copies if copy.is_doubted}
     problems = [_own_data(store, *each) for each in sorted(kept) if registry.owner(each[0]) is not None]
-    by_storage = defaultdict[str, list[LastState]](list)
-    for state in states:
-        for storage in {name.partition(":")[0] for name in state.all_volumes}:
-            by_storage[storage].append(state)
-    known = (entry.id for entry in storages.config().entries if entry.id in by_storage) if states else ()
+    could_go = [
+        (f"{each.vmid} {each.snapshot}", each.all_volumes)
+        for each in sorted(states, key=lambda each: -each.size)
+    ]
+    aside = (each for each in await asyncio.to_thread(replicas.all) if each.abandoned and each.points)
+    could_go += [(f"{each.vmid} {each.points[-1].id}", [*each.all_volumes]) for each in aside]
+    by_storage = defaultdict[str, list[str]](list)
+    for label, volumes in could_go:
+        for storage in {name.partition(":")[0] for name in volumes}:
+            by_storage[storage].append(label)
+    known = (entry.id for entry in storages.config().entries if entry.id in by_storage) if could_go else ()
     for storage, status in (await storages.space.look(known)).items():
         if status.total and status.avail <= SHORT_FRACTION * status.total:
             problems.append(_in_the_way(store.node, storage, by_storage[storage]))
@@ -112,8 +119,6 @@ def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:
     )
 
 
-def _in_the_way(node: str, storage: str, states: Sequence[LastState]) -> Problem:
-    largest = sorted(states, key=lambda state: -state.size)[:MAX_NAMED]
-    copies = ", ".join(f"{state.vmid} {state.snapshot}" for state in largest)
-    copies += ", …" * (len(states) > MAX_NAMED)
+def _in_the_way(node: str, storage: str, labels: Sequence[str]) -> Problem:
+    copies = ", ".join(labels[:MAX_NAMED]) + ", …" * (len(labels) > MAX_NAMED)
     return REPLICA_KEPT_SPACE.at(Object.node(node), node=node, storage=storage, copies=copies)

@@ -15,12 +15,15 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler
+from kvorum.guests.snapshot_tree import CURRENT
 from kvorum.keep import replicas as keeping
 from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit
+from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.keep.replicas import Promise
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.records import primary
 from kvorum.replication.records import replica as core
@@ -30,7 +33,8 @@ from kvorum.replication.records.retention import Dated
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import identities
+from kvorum.storage import Storages, identities
+from kvorum.storage.snapshot_cost import is_short
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
@@ -67,9 +71,11 @@ async def leave_behind(store: Store, receiver: Receiver, job: str, home: str) ->
 class StrayPoints:
     """Judges the stray points on this node."""
 
-    def __init__(self, store: Store, receiver: Receiver, sender: Sender, inventory: Inventory) -> None:
+    def __init__(
+        self, store: Store, storages: Storages, receiver: Receiver, sender: Sender, inventory: Inventory
+    ) -> None:
         self._store, self._receiver, self._sender, self._inventory = store, receiver, sender, inventory
-        self._replicas = receiver.replicas
+        self._storages, self._replicas = storages, receiver.replicas
         self._has_strays = False
         self.reconciler = Reconciler(
             "replicas outside their jobs",
@@ -87,21 +93,31 @@ class StrayPoints:
         replicas = [each for each in replicas if any(point.job for point in each.points)]
         self._has_strays = bool(replicas)
         given_up = NOTHING
-        for replica in replicas if self._store.membership.quorate else ():
+        for replica in filter(self._has_guest, replicas) if self._store.membership.quorate else ():
             try:
                 permit = await self._expired(replica)
                 if not replica.abandoned:
                     given_up |= permit  # a removal would interrupt the replica's run or session
-                elif permit.things:
+                elif (permit := permit if permit.things else await self._giving_way(replica)).things:
                     await self._remove(replica, permit)
             except (KvorumError, TimeoutError) as error:
                 log.debug("guest %d: its expired replicas are deleted later: %s", replica.vmid, error)
         holds.given_up = given_up
 
+    def _has_guest(self, replica: Replica) -> bool:
+        """Nothing goes of a guest that is gone, because it may be all that is left."""
+        return bool(identities.token_of(self._store, replica.vmid)) and not self._receiver.is_earlier(replica)
+
+    async def _giving_way(self, replica: Replica) -> Permit:
+        """Returns the permit for the strays that go next, if their storage is nearly full."""
+        thinning = {id for id, job in jobs(self._store).items() if job.retention.gives_way}
+        strays = replace(replica, points=tuple(each for each in replica.points if each.job))
+        middle = {each.id for each in strays.points if each.job in thinning and not each.until}
+        present = Promise(Thing.of_state(replica.vmid, CURRENT), time.time(), is_retained=True)
+        permit = keeping.giving_way([*core.promises(strays, middle, ()), present], thins=True, is_full=True)
+        return permit if permit.things and await is_short(self._storages, replica.all_volumes) else NOTHING
+
     async def _expired(self, replica: Replica) -> Permit:
-        """Nothing expires of a guest that is gone, because it may be all that is left."""
-        if not identities.token_of(self._store, replica.vmid) or self._receiver.is_earlier(replica):
-            return NOTHING
         by_job = defaultdict[str, list[Point]](list)
         for point in (each for each in replica.points if each.job and not each.until):
             by_job[point.job].append(point)
@@ -133,6 +149,9 @@ class StrayPoints:
             if core.states(replica) <= permit.things:
                 async with primary.removing(store, vmid, job, home):
                     await self._receiver.discard(job, permit)
+                log.info(
+                    "guest %d: removed the replica %s, whose states have expired or given way", vmid, job
+                )
                 return
             with primary.about(store, vmid):
                 if (record := primary.read(store, vmid)) is not None:
