@@ -276,6 +276,11 @@ class Operations(BackupOperations, Incidents):
         await self._do("DELETE /storage/{storage}", storage="second")
         await self._do("POST /storage", {key: entry[key] for key in ("storage", "type", "path", "content")})
 
+    async def _add_lvm(self) -> None:
+        """Add the shared storage ``san``, which has no snapshots."""
+        await self._site.cluster.add_lvm()
+        self._reader.storages.append("san")
+
     # Snapshots, and going back
 
     async def _snapshot(self) -> None:

@@ -25,6 +25,7 @@ _BYTE, _LENGTH, _OFFSET = 199, 16, 64 << 10
 """A mark is this byte so many times, and then its number as two digits to the base ``_BYTE``."""
 _MARK = re.compile(re.escape(bytes([_BYTE]) * _LENGTH) + b"(..)", re.DOTALL)
 _DISK_KEY = re.compile(r"(scsi|sata|virtio|mp|unused)\d+|rootfs")
+_SHARED = ("shared", "san")
 _POINT = "replica-"
 """A restore point has this before its id while it is a snapshot of its guest."""
 Marks = frozenset[int]
@@ -73,7 +74,7 @@ class Reader:
     """Finds all holdings of a cluster. A node that is away keeps those that it had."""
 
     def __init__(self, client: Client, type: str, vmids: Collection[int], storages: Collection[str]) -> None:
-        self._api, self._site, self._type, self._storages = client, client.site, type, storages
+        self._api, self._site, self._type, self.storages = client, client.site, type, [*storages]
         self.guests = {vmid: Seen() for vmid in vmids}
         self.volumes: dict[str, dict[str, tuple[int, Marks]]] = {}
         """The guest's id and the marks of each volume, by node. The shared volumes have the node ""."""
@@ -106,7 +107,7 @@ class Reader:
 
     def place(self, volume: str, node: str) -> str:
         """Returns the ``Holding.node`` of a volume that a node uses."""
-        return "" if volume.startswith("shared:") else node
+        return "" if volume.partition(":")[0] in _SHARED else node
 
     async def read(self) -> set[Holding]:
         """Returns the present holdings. Raises ``Stuck`` if a listed state can't be had, or has changed."""
@@ -153,7 +154,7 @@ class Reader:
         up = [node for node in self._site.nodes if node not in self._api.away]
         for node in (*up, ""):
             found, via = {}, node or up[0]
-            for storage in (each for each in self._storages if (each == "shared") == (not node)):
+            for storage in (each for each in self.storages if (each in _SHARED) == (not node)):
                 for row in await self._api.get(f"/nodes/{via}/storage/{storage}/content"):
                     if row["content"] in ("images", "rootdir"):
                         found[row["volid"]] = int(row["vmid"]), await self._read_volume(via, row["volid"])

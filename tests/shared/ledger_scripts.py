@@ -86,6 +86,16 @@ FAULTS = {
     "a restore keeps a newer disk with an older one's key": """
         create; back-up; add-disk key=scsi1; restore; pass-time hours=25
     """,
+    "a migration to thick LVM keeps the history": """
+        create two=0; add-lvm; replicate rules=3; write; migrate to=n2; write
+        migrate to=n3 way=storage storage=san
+    """,
+    "a failover keeps the history of a detached disk": """
+        create; replicate rules=3; write; migrate to=n2; detach; fail-over; switch-on; replicate
+    """,
+    "a template's failover keeps the history": """
+        create two=0; replicate rules=3; write; make-template; replicate; fail-over
+    """,
     "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
 }
 """Each of these is the shortest way to a loss that Kvorum must prevent."""
@@ -95,3 +105,16 @@ RESTIC_FAULTS = {
         damage state=first; write; back-up? storage=local-restic; undamage
     """,
 }
+UNMENDED = {
+    "going back keeps a read-only disk",
+    "going back to a replica spares another disk with that key",
+    "going back to a replica names a disk that was deleted",
+    "going back checks the space",
+    "correcting a clock that was behind ends no undo",
+    "a restore keeps the snapshots",
+    "a restore keeps a newer disk with an older one's key",
+    "going back to a backup keeps raw disks",
+    "a failover keeps the history of a detached disk",
+    "a template's failover keeps the history",
+}
+"""The faults that Kvorum still has."""

@@ -87,7 +87,8 @@ class User:
         return self._choose("", filter(is_meant, entries))
 
     def _storage(self) -> str:
-        return self._choose("storage", [self._site.disk_storages["local"]] * 4 + ["second", "shared"])
+        usual = self._site.disk_storages["local"]
+        return self._aim("storage") or self._choose("", [usual] * 4 + ["second", "shared"])
 
     def _format(self, storage: str) -> str:
         has_qcow2 = self._site.has_qcow2 or storage != self._site.disk_storages["local"]
@@ -216,6 +217,16 @@ class User:
         if "snapshots" in copy.get("lacks", "").split():
             self._give_up_snapshots(vmid)
         self.outcomes.expect_state(vmid, copy["copy"], "switch")
+        if self._aims is None:
+            self._pass_over_unmended(vmid, copy["node"])
+
+    def _pass_over_unmended(self, vmid: int, target: str) -> None:
+        """Let a seed go on after the two losses of ``ledger_scripts.UNMENDED``, which scripts still find."""
+        seen, attached = self._reader.guests[vmid], self.outcomes.attached(vmid, only_local=True)
+        if seen.config.get("template"):
+            self._ledger.replace(lambda e: (e.vmid, e.kind, e.node) == (vmid, "restore-point", target))
+        unseen = self._ledger.out_of_sight(vmid, seen.node)
+        self._ledger.replace(lambda each: each in unseen and not self.outcomes.is_among(each.mark, attached))
 
     def _give_up_snapshots(self, vmid: int) -> None:
         """In a guest's own disks, the state before going back is a snapshot too."""

@@ -1,23 +1,13 @@
 """Runs the aimed walks of the ledger (``tests/shared/ledger_scripts.py``)."""
 
 import pytest
-from ledger_scripts import CONTAINER_TOUR, FAULTS, RESTIC_FAULTS, RESTIC_TOUR, TOURS
+from ledger_scripts import CONTAINER_TOUR, FAULTS, RESTIC_FAULTS, RESTIC_TOUR, TOURS, UNMENDED
 from ledger_walk import Finding, aimed_walk
 from plain_containers import needs_mounts, plain_runner  # noqa: F401
 from restic_repository import needs_restic
 from three_nodes import ThreeNodes
 
 pytestmark = pytest.mark.timeout(1200)
-UNMENDED = {
-    "going back keeps a read-only disk",
-    "going back to a replica spares another disk with that key",
-    "going back to a replica names a disk that was deleted",
-    "going back checks the space",
-    "correcting a clock that was behind ends no undo",
-    "a restore keeps the snapshots",
-    "a restore keeps a newer disk with an older one's key",
-    "going back to a backup keeps raw disks",
-}
 
 
 def cases(scripts: dict[str, str], *marks: pytest.MarkDecorator) -> list[object]:
