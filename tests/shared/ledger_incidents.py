@@ -22,6 +22,16 @@ class Incidents(User):
         self._note(f"  {hours} hours pass")
         await self._site.clocks.elapse(hours * HOUR_S)
 
+    async def _outlast_undo(self) -> None:
+        """Let days pass until the guest's snapshots for an undo have expired."""
+
+        async def left() -> list[str]:
+            await self._site.clocks.elapse(25 * HOUR_S)
+            timeline = await self._api.get(f"/kvorum/guests/{self._vmid}/timeline", backups=False)
+            return [f"'{each['id']}' does not expire" for each in timeline["entries"] if "expires" in each]
+
+        await self._api.until_none(left)
+
     async def _set_clock(self) -> None:
         """Make all clocks wrong by some days, or right again."""
         days = self._choose("days", (0, 0, -2, 2, 365))

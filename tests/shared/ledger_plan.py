@@ -25,7 +25,7 @@ OPERATIONS = {
     "delete-backup-job": 1, "damage": 1, "repair": 1, "undamage": 2, "pass-time": 6, "set-clock": 2,
     "set-zone": 1, "switch-off": 3, "rescue": 2,
 }  # fmt: skip
-"""The weight of each operation. A script also has create, write, switch-on, fill, crowd and add-lvm."""
+"""The weight of each operation. A script can also name the other methods of ``Operations``."""
 
 
 def guests(*, are_containers: bool) -> list[Guest]:

@@ -12,7 +12,7 @@ TOURS = {
     "snapshots": """
         create; first: snapshot; write; snapshot-job; roll-back state=first; write
         second: go-back state=first; pass-time hours=20; go-back state=second keep=0
-        delete-snapshot state=first; read-only; pass-time hours=25
+        delete-snapshot state=first; read-only; outlast-undo
     """,
     "replicas": """
         create; add-job rules=3; first: replicate; write; second: replicate; write
@@ -84,7 +84,7 @@ FAULTS = {
     """,
     "a restore keeps the snapshots": "create two=0; back-up; write; snapshot; write; restore",
     "a restore keeps a newer disk with an older one's key": """
-        create; back-up; add-disk key=scsi1; restore; pass-time hours=25
+        create; back-up; add-disk key=scsi1; restore; outlast-undo
     """,
     "a migration to thick LVM keeps the history": """
         create two=0; add-lvm; replicate rules=3; write; migrate to=n2; write

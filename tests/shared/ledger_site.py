@@ -76,8 +76,8 @@ class Clocks:
         self._passed_s += left_s + 1 if left_s < HOUR_S / 4 else 1
 
     async def elapse(self, seconds: float) -> None:
-        """Let time pass at once, and then two minutes in which the daemons notice that."""
-        for step_s in (seconds, 30, 30, 60):
+        """Let time pass at once, between some minutes in which the daemons notice what is new or due."""
+        for step_s in (30, 30, seconds, 30, 30, 60):
             self._passed_s += step_s
             clock.current().advance(step_s)
             await settle()

@@ -116,7 +116,7 @@ FAULTS = {
     ),
     "a restore destroys a disk that the backup lacks": Fault(
         returning((), restore, "volume_references"),
-        "create two=0; back-up; add-disk; restore; pass-time hours=25",
+        "create two=0; back-up; add-disk; go-back keep=0",
         LOST.format(2),
     ),
 }
