@@ -289,7 +289,7 @@ def test_a_repository_is_added_with_a_repeated_password(page: Page, server: Any)
         "content": "backup",
     }
     page.get_by_role("button", name="Remove vault").click()
-    expect(page.get_by_role("dialog")).to_contain_text("the cluster forgets their password")
+    expect(page.get_by_role("dialog")).to_contain_text("the cluster keeps their password")
 
 
 def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any) -> None:

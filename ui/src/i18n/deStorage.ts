@@ -71,7 +71,7 @@ export const deStorage: Shape<typeof enStorage> = {
     again: "Passwort wiederholen",
     differs: "Die beiden Passwörter stimmen nicht überein.",
     removeText:
-      "Die Sicherungen bleiben, aber der Cluster löscht ihr Passwort. Stellen Sie sicher, dass Sie eine Kopie davon haben.",
+      "Die Sicherungen bleiben, und der Cluster behält ihr Passwort. Um es zu verwenden, fügen Sie das Repository erneut hinzu und lassen Sie das Passwort leer.",
   },
   encryption: {
     none: "Nicht verschlüsseln",

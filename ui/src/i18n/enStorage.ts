@@ -63,7 +63,7 @@ export const enStorage = {
     again: "Repeat the password",
     differs: "The two passwords are different.",
     removeText:
-      "The backups stay, but the cluster forgets their password. Make sure that you have a copy of it.",
+      "The backups stay, and the cluster keeps their password. To use it, add the repository again and leave the password empty.",
   },
   encryption: {
     none: "Don't encrypt",

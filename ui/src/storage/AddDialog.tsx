@@ -14,7 +14,15 @@ import { Field, useAttempt } from "../shell/form";
 import type { Node } from "../tree/model";
 import { NewKeyDialog } from "./Encryption";
 import { ContentField, DEFAULT_CONTENT, offeredContent } from "./fields";
-import { applicable, changedValues, initialValues, scanParameters, type Setting, type Values } from "./kinds";
+import {
+  applicable,
+  changedValues,
+  initialValues,
+  isComplete,
+  scanParameters,
+  type Setting,
+  type Values,
+} from "./kinds";
 import { MoreSettings, NodesField, SettingField, useDeclaredText } from "./SettingFields";
 
 interface Props {
@@ -107,13 +115,13 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
   };
   const advanced = settings.filter((setting) => setting.advanced);
   const contentField = <ContentField types={types} value={content} onChange={setContent} />;
-  const isComplete = storage !== "" && settings.every(({ key, required }) => !required || values[key] !== "");
+  const isFilled = storage !== "" && isComplete(kind, values);
   return (
     <Dialog
       title={t.storageEntries.addOf(say(kind.title))}
       attempt={state}
       submit={insists ? t.storageEntries.addAnyway : t.storageEntries.add}
-      ready={isComplete && !local.isPending && users.length > 0 && (!asksPassword || repeated === password)}
+      ready={isFilled && !local.isPending && users.length > 0 && (!asksPassword || repeated === password)}
       onSubmit={() => void submit()}
       onClose={onClose}
     >

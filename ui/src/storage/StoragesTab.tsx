@@ -128,7 +128,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
       {entryToRemove !== undefined && (
         <RemoveDialog
           storage={entryToRemove.storage}
-          losesPassword={kindOf(entryToRemove)?.encrypted === 1 && !entryToRemove["own-password"]}
+          keepsPassword={kindOf(entryToRemove)?.encrypted === 1 && !entryToRemove["own-password"]}
           onClose={() => setEntryToRemove(undefined)}
         />
       )}
@@ -172,11 +172,11 @@ function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
 
 interface RemoveProps {
   storage: string;
-  losesPassword: boolean;
+  keepsPassword: boolean;
   onClose: () => void;
 }
 
-function RemoveDialog({ storage, losesPassword, onClose }: RemoveProps) {
+function RemoveDialog({ storage, keepsPassword, onClose }: RemoveProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
@@ -194,7 +194,7 @@ function RemoveDialog({ storage, losesPassword, onClose }: RemoveProps) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <p>{losesPassword ? t.restic.removeText : t.storageEntries.removeText}</p>
+      <p>{keepsPassword ? t.restic.removeText : t.storageEntries.removeText}</p>
     </Dialog>
   );
 }

@@ -35,6 +35,14 @@ export function applicable(kind: StorageKind, values: Values): Setting[] {
   return offered.filter(({ key, needs }) => needs.every(isSet) && !isOn(RULED_OUT_BY[key]));
 }
 
+/** Returns whether a new storage has all it needs. Only the server knows if it has kept a repository's password. */
+export function isComplete(kind: StorageKind, values: Values): boolean {
+  const mayBeKept = (key: string) => kind.encrypted === 1 && key === "password";
+  return applicable(kind, values).every(
+    ({ key, required }) => !required || mayBeKept(key) || values[key] !== "",
+  );
+}
+
 /** Returns the values of `settings` that differ from `before`, or else from their defaults. */
 export function changedValues(settings: readonly Setting[], values: Values, before: Values = {}): Values {
   return Object.fromEntries(
