@@ -53,7 +53,7 @@ STATE = re.compile(
     | ha/(?!(?:resources|groups|rules)\.cfg$).* | firewall/(?:consent|trial\.json) | failures\.jsonl
     | (?:renamed-nodes|removed-nodes|link-change|job-runs|sessions|cluster-update|selftest-report)\.json
     | (?:notification-state|acknowledged-problems)\.json | paused-after-restore | backup-removals\.json
-    | sdn/(?:\.lock|gateways\.json) | absences/.* | nodes/[^/]+/missed-rescue
+    | sdn/(?:\.lock|gateways\.json) | absences/.* | nodes/[^/]+/(?:missed-rescue|live-restores/.*)
     | nodes/[^/]+/(?:(?:pve|former)-ssl\.\w+|[\w/-]+\.json|moved-in|priv/restored|fenced-guests/.*)""",
     re.VERBOSE,
 )

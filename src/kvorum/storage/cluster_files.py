@@ -11,7 +11,7 @@ from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missin
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.storage import backup_news, pins, postponed, prune
+from kvorum.storage import backup_news, backup_readers, pins, postponed, prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs import keyring
@@ -122,6 +122,7 @@ FILES = (
         ClusterFile,
         (*PASSWORD_FILES, *keyring.FILES, keyring.KEPT_FILE, OWN_CONF, CLUSTER_CONF, postponed.FILE),
     ),
+    ClusterFile(backup_readers.FILE),
     ClusterFile(
         pins.FILE,
         rename_node=_rename_place,

@@ -22,13 +22,14 @@ from sample_archives import write_archive
 from skips import needs_qemu
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.restore import live
+from kvorum.backup.restore import live, resuming
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore.resuming import MAX_FAILURES, LiveRestores
 from kvorum.core import recovery
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.reconciler import until
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.operations.disk_move import mirror
 from kvorum.operations.restoring import RestoreOptions
@@ -271,6 +272,8 @@ async def test_a_waiting_vm_holds_its_backup_and_can_only_be_destroyed(
         await restored.restore(name=str(volume))
     with pytest.raises(VolumeNeeded):
         await node.storages.volumes.check_unneeded(volume)
+    restored.live._holds[101].close()  # as while the node is off
+    assert node.storages.volumes.backup_readers.node_of(volume) == "n1"
     config = node.manager.registry.config(101)
     await node.manager.registry.replace(config, config.edit({}, frozenset({"lock"})), who="root@pam")
     assert not await restored.recover()
@@ -280,6 +283,29 @@ async def test_a_waiting_vm_holds_its_backup_and_can_only_be_destroyed(
         await node.manager.registry.remove(101, "root@pam")
     restored.assert_no_overlay()
     await node.storages.volumes.check_unneeded(volume)
+    assert not node.storages.volumes.backup_readers.node_of(volume)
+
+
+async def test_a_vm_whose_writes_would_fill_the_systems_disk_waits_for_its_restore(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fill(guest: RunningGuest) -> None:
+        await write_and_flush(guest)
+        assert await guest.refresh() == "running"
+        monkeypatch.setattr(live, "reserve_bytes", lambda status: status.total)
+        await until(lambda: "is paused until" in restored.log.text, every_s=0.01, within_s=30)
+        assert await guest.refresh() == "paused"
+
+    monkeypatch.setattr(resuming, "folder_on", AsyncMock(return_value=None))
+    monkeypatch.setattr(live, "reserve_bytes", lambda status: 0)
+    before_mirroring(monkeypatch, fill)
+    volume = VolumeId("local", "backup/vzdump-qemu-104-2026_03_13-21_00_04.vma.zst")
+    await restored.restore(name=str(volume))
+    assert await restored.node.manager.require_running(101).refresh() == "running"
+    assert not restored.node.storages.volumes.backup_readers.node_of(volume)
+    await restored.node.manager.stop(101)
+    restored.read("scsi0", "read -P 9 6M 64k")
+    restored.assert_no_overlay()
 
 
 async def test_the_writes_stay_if_the_configuration_is_lost(

@@ -28,8 +28,10 @@ from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
 from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import Intent
+from kvorum.core.reconciler import until
 from kvorum.guests.config import Disk
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
@@ -44,9 +46,11 @@ from kvorum.qemu.guest import RunningGuest
 from kvorum.storage import Storages
 from kvorum.storage.images import operations
 from kvorum.storage.images.operations import convert
-from kvorum.storage.space import Room
+from kvorum.storage.model import StorageStatus
+from kvorum.storage.space import Room, reserve_bytes
 
 _COPY_BYTES = 4 << 20
+_WATCH_S = 0.5
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,6 +106,7 @@ class LiveRestore:
         self._scratch = scratch
         self._log = log
         self._socket = manager.starter.files.path(config.vmid, "archive")
+        self._has_paused = False
 
     async def run(
         self, archive: Archive, copied: Sequence[ArchiveDisk], room: Room, operation: VolumeOperation
@@ -112,16 +117,36 @@ class LiveRestore:
         switches the VM off if it still has the lock ``create``.
         """
         await asyncio.to_thread(self._scratch.mkdir, 0o700, True, True)
+        await self._storages.volumes.backup_readers.keep_for(self._record.vmid, self._record.volume)
         async with self._served(archive):
             for archived in copied:
                 await room.guard(self._copy(archived))
             guest = await self._start(operation)
             keys, rate = [each.key for each in self._record.overlays], self._record.rate_kib_s
-            for key in keys:
-                disk = self._config.disks[key]
-                await room.guard(mirror_to(self._manager.starter, guest, key, disk, self._log, rate))
+            async with cancelled_on_exit(asyncio.create_task(self._pause_if_full(guest))):
+                for key in keys:
+                    disk = self._config.disks[key]
+                    await room.guard(mirror_to(self._manager.starter, guest, key, disk, self._log, rate))
+            if self._has_paused and await guest.refresh() == "paused":
+                await guest.resume()
             await run_to_completion(self._complete(guest, keys))
         await hooks.run_or_warn(self._storages, self._config, Phase.POST_START, self._log.line)
+
+    async def _pause_if_full(self, guest: RunningGuest) -> None:
+        """Keep the overlays from filling the system's disk. The mirrors go on, and their end frees it."""
+        folder = self._intent.path.parent
+
+        async def must_pause() -> bool:
+            status = await asyncio.to_thread(StorageStatus.of, folder)
+            return status.avail < reserve_bytes(status) and await guest.refresh() == "running"
+
+        if any(Path(each.path).parent == folder for each in self._record.overlays):
+            await until(must_pause, every_s=_WATCH_S)
+            self._has_paused = True
+            await guest.pause()
+            self._log.warn(
+                f"VM {guest.vmid} is paused until it is restored, because '{folder}' is nearly full"
+            )
 
     @contextlib.asynccontextmanager
     async def _served(self, archive: Archive) -> AsyncIterator[None]:

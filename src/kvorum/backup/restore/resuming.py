@@ -42,7 +42,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time.scratch import folder_on
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
-from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage import StorageError, StorageKind, Storages, backup_readers
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Room
@@ -106,7 +106,7 @@ class LiveRestores(Participant):
     async def finish(self, operation: Operation) -> None:
         vmid = operation.vmid
         if operation.kind is Kind.DESTROY and vmid in self._holds and self._registry.owner(vmid) is None:
-            with contextlib.suppress(OSError), self._intents.operation(str(vmid)) as intent:
+            with contextlib.suppress(KvorumError, OSError), self._intents.operation(str(vmid)) as intent:
                 if (record := await asyncio.to_thread(intent.read)) is not None:
                     await self._drop(intent, record)
 
@@ -201,7 +201,7 @@ class LiveRestores(Participant):
         finally:
             work.close()
             if (record := intent.record) is not None and (not record.has_run or self._is_done(record)):
-                with contextlib.suppress(OSError):  # the finisher tries again
+                with contextlib.suppress(KvorumError, OSError):  # the finisher tries again
                     await self._drop(intent, record)
 
     def _source(self, archive: Archive) -> StorageKind | None:
@@ -224,6 +224,7 @@ class LiveRestores(Participant):
     async def _drop(self, intent: Intent[Record], record: Record) -> None:
         for overlay in record.overlays:
             await durable.in_thread(durable.remove, Path(overlay.path))
+        await self._storages.volumes.backup_readers.keep_for(record.vmid, "")
         await durable.in_thread(intent.remove)
         self._holds.pop(record.vmid, contextlib.ExitStack()).close()
         self._failures.pop(record.vmid, None)
@@ -252,7 +253,8 @@ class LiveRestores(Participant):
             await self._drop(intent, record)
             return
         if not self._registry.exists(vmid):
-            files = ", ".join((*(each.path for each in record.overlays), str(intent.path)))
+            hold = "/etc/pve/" + backup_readers.FILE.format(node=self._manager.store.node, vmid=vmid)
+            files = ", ".join((*(each.path for each in record.overlays), str(intent.path), hold))
             raise GuestError(
                 f"its configuration is not on this node; put it back, or give the VM's writes up: remove "
                 f"{files}, and restart pvedaemon"
