@@ -20,6 +20,7 @@ from kvorum.backup.jobs import overdue
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
 from kvorum.protection import backup_lists, unpruned
+from kvorum.settings import saving
 from kvorum.storage import Storages, backup_news, pins
 from kvorum.store import edit_files, rescue_marker
 from kvorum.upgrade import backup_heirs
@@ -244,3 +245,46 @@ async def test_backups_from_before_a_rescue_stay_until_the_absent_node_is_back(b
     await nodes["n2"].boot()
     await backups.run("back")
     assert {*await backups.rows()} == {"back"}
+
+
+async def settings_left_by_two_jobs(backups: Backups, monthly_rules: str) -> list[bool]:
+    """Runs a monthly job, and a month later a daily one. Returns whether each of their archives is left."""
+    nodes, made = backups.nodes, list[Path]()
+    nodes.patch.setattr(saving, "time", targets.time)
+    jobs = {"monthly": monthly_rules, "daily": "keep-last=1"}
+    for id, rules in jobs.items():
+        await backups.add_job(id, rules)
+        await nodes.call("PUT", f"/cluster/backup/{id}", {"settings": 1})
+    backups.now -= 40 * DAY
+    for id, days in (("monthly", 35), ("daily", 0), ("daily", 0)):
+        request = {"vmid": 100, "storage": "local", "settings": 1, "job-id": id, "prune-backups": jobs[id]}
+        await nodes.run("POST", "/nodes/n1/vzdump", request)
+        made.append(max(backups.folder().parent.rglob("settings-*-n1-*")))
+        backups.now += days * DAY + 1
+    return [each.exists() for each in made]
+
+
+async def test_a_daily_job_leaves_the_settings_that_a_monthly_rule_keeps(backups: Backups) -> None:
+    assert await settings_left_by_two_jobs(backups, "keep-monthly=2") == [True, False, True]
+
+
+@pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="the settings' archives don't record the job that has made them",
+)
+async def test_a_daily_job_leaves_the_last_settings_of_a_monthly_job(backups: Backups) -> None:
+    assert await settings_left_by_two_jobs(backups, "keep-last=2") == [True, False, True]
+
+
+async def test_a_backup_stays_while_the_node_of_its_live_restore_is_off(backups: Backups) -> None:
+    nodes = backups.nodes
+    await nodes.call("PUT", "/storage/shared", {"content": "images,backup"})
+    await backups.run("needed", storage="shared")
+    path, query = "/nodes/n1/storage/shared/content", {"content": "backup"}
+    (needed,) = await nodes.call("GET", path, query)
+    await nodes["n2"].service(Storages).volumes.backup_readers.keep_for(101, needed["volid"])
+    await nodes["n2"].kill()
+    for notes in ("middle", "new"):
+        await backups.run(notes, storage="shared")
+    assert {row["notes"] for row in await nodes.call("GET", path, query)} == {"needed", "new"}

@@ -122,17 +122,22 @@ def of_command(copies: Sequence[Copy], rules: Rules, rescue: int = 0) -> dict[Co
     return _permits([each for each in copies if each in spare], copies, rescue)
 
 
-def of_settings(archives: Mapping[str, int], rules: Rules, now: float, rescue: int = 0) -> Permit:
+def of_settings(
+    archives: Mapping[str, int], rules: Rules, now: float, rescue: int = 0, jobs: Iterable[Rules] = ()
+) -> Permit:
     """Permits the old archives of the cluster's settings. ``archives`` has the time in each one's name.
 
-    That time is also the order, so it runs ahead of a clock that was set back. The archives then seem to be
+    An archive does not name its job, so it also stays for the rules of all ``jobs`` that write there.
+    The time is also the order, so it runs ahead of a clock that was set back. The archives then seem to be
     of one day, and as many of them stay as the rules keep in all.
     """
     names = sorted(archives, key=archives.__getitem__, reverse=True)
     times = [datetime.datetime.fromtimestamp(archives[name]) for name in names]
-    kept = {names[index] for index in periods.indexes_to_keep(times, rules, periods.jumps_in(times))}
-    if names and (newest := archives[names[0]]) > now + _SKEW_S:
-        kept.update(name for name in names[: sum(rules.values())] if archives[name] > newest - _DAY_S)
+    kept: set[str] = set()
+    for each in (rules, *jobs):
+        kept.update(names[index] for index in periods.indexes_to_keep(times, each, periods.jumps_in(times)))
+        if names and (newest := archives[names[0]]) > now + _SKEW_S:
+            kept.update(name for name in names[: sum(each.values())] if archives[name] > newest - _DAY_S)
     return Permit(Thing.of_volume(name) for name in names if name not in kept and archives[name] > rescue)
 
 

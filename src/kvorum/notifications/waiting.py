@@ -64,7 +64,7 @@ class Waiting(msgspec.Struct, frozen=True):
 
     @property
     def is_users_mail(self) -> bool:
-        """Whether any user could have caused it, by a backup or a mail to root. Only root sets ``job-id``."""
+        """Whether any user can have caused it, by a backup or a mail to root. Only admins set ``job-id``."""
         fields = self.notification.fields
         return (not self.target and "job-id" not in fields) or fields.get("type") == "system-mail"
 

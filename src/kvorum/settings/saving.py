@@ -12,10 +12,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from kvorum.backup.cluster_settings import ClusterSettings
-from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.jobs import backup_jobs, keepers
 from kvorum.backup.places.model import Place
-from kvorum.backup.vzdump.defaults import DefaultsFile
+from kvorum.backup.vzdump.defaults import DEFAULT_STORAGE, DefaultsFile
 from kvorum.backup.vzdump.targets import backup_storage
+from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import Log
 from kvorum.interface import ROOT, Peers
@@ -134,7 +135,8 @@ class Saver(ClusterSettings):
             # Only the archive of an unfinished restore can bring back the guests that still wait.
             needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
             rescue = rescue_marker.pending(self._store)
-            permit = shelves.expired(name, earlier, rules, rescue.time if rescue else 0)
+            jobs = await self._rules_of_jobs(storage) if rules else []
+            permit = shelves.expired(name, earlier, rules, rescue.time if rescue else 0, jobs)
             if old := [
                 each for each in earlier if permit.covers(Thing.of_volume(each)) and str(each) != needed
             ]:
@@ -142,6 +144,20 @@ class Saver(ClusterSettings):
                     await shelf.remove(old, permit)
                 except KvorumError as error:
                     log.warn(f"the older backups of the settings were not pruned: {error}")
+
+    async def _rules_of_jobs(self, storage: str) -> list[Mapping[str, int]]:
+        """Returns the rules of each job for which this node may write archives to a storage."""
+        defaults: dict[str, object] = {"storage": DEFAULT_STORAGE}
+        with contextlib.suppress(KvorumError):  # a job whose rules are unknown keeps all
+            defaults |= await asyncio.to_thread(DefaultsFile(self.root / "etc").read)
+        entries = self._storages.config().entries
+        found = (
+            keepers.keeper(job, (), entries, defaults).rules
+            for job in backup_jobs(self._store).values()
+            if job.options.get("settings", "").lower() in property_string.YES
+            and ("second-node" in job.options or job.options.get("node") in (None, self._store.node))
+        )
+        return [rules[storage] for rules in found if storage in rules]
 
     async def encrypted_files(self) -> str:
         """Returns an archive of this node's own files. It is encrypted, because it passes pveproxy."""

@@ -10,7 +10,7 @@ import contextlib
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -69,10 +69,12 @@ def names_in(texts: Iterable[str]) -> list[Name]:
     return sorted(names, reverse=True)
 
 
-def expired(new: Name, others: Iterable[Name], rules: Mapping[str, int], rescue: int) -> Permit:
-    """Permits the older archives of a new one's series that neither the rules nor a rescue keep."""
+def expired(
+    new: Name, others: Iterable[Name], rules: backups.Rules, rescue: int, jobs: Iterable[backups.Rules] = ()
+) -> Permit:
+    """Permits the older archives of a new one's series that no rules, no job and no rescue keep."""
     times = {str(name): name.time for name in (new, *others) if name.series == new.series and name <= new}
-    return backups.of_settings(times, rules, time.time(), rescue)
+    return backups.of_settings(times, rules, time.time(), rescue, jobs)
 
 
 class Shelf(ABC):

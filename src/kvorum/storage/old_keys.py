@@ -36,7 +36,7 @@ def place_of(entry: StorageEntry) -> str:
     """Returns where a storage's backups lie, whatever its name is."""
     get = entry.options.get
     if entry.type == "pbs":
-        server = f"{get('server', '').lower()}:{get('port', PORT)}"
+        server = f"{get('server', '').lower()}:{get('port', str(PORT))}"
         return f"pbs:{server}/{get('datastore', '')}/{get('namespace', '')}"
     return f"{entry.type}:{get('repository', '').rstrip('/')}"
 

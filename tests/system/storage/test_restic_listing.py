@@ -164,3 +164,12 @@ async def test_a_sound_listing_takes_one_call_despite_the_banner_of_ssh(vault, t
     calls = wrap_restic(tmp_path, monkeypatch, "echo 'subprocess ssh: Welcome' >&2")
     assert len((await vault.kind.catalog()).backups) == 2
     assert calls.read_text() == "snapshots\n"
+
+
+@pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="data without any record looks like an interrupted backup"
+)
+async def test_the_data_of_a_backup_whose_record_has_vanished_stays(vault):
+    vault.files["record 1"].unlink()
+    await vault.kind.reclaim(vault.log.append)
+    assert vault.files["data 1"].exists()

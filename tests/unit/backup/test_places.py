@@ -177,6 +177,14 @@ def test_a_clock_that_is_wrong_for_a_week_expires_nothing_early_and_keeps_nothin
     assert wrong == right
 
 
+@pytest.mark.xfail(strict=True, reason="a leap of less than 40 days looks like runs that were missed")
+def test_a_short_leap_of_the_clock_expires_nothing_early() -> None:
+    rules = {"keep-monthly": 3}
+    runs = zip(nights(rules, lambda _: 0), nights(rules, lambda night: 30 * (night >= 125)), strict=True)
+    right, wrong = list(runs)[125]
+    assert min(wrong) <= min(right)
+
+
 def test_a_clock_that_jumps_at_every_run_does_not_fill_the_storage() -> None:
     *_, kept = nights({"keep-daily": 7}, lambda night: -2 * night)
     assert len(kept) <= 11
