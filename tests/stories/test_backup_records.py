@@ -288,3 +288,15 @@ async def test_a_backup_stays_while_the_node_of_its_live_restore_is_off(backups:
     for notes in ("middle", "new"):
         await backups.run(notes, storage="shared")
     assert {row["notes"] for row in await nodes.call("GET", path, query)} == {"needed", "new"}
+
+
+async def test_new_notes_for_a_copy_without_a_pin_leave_the_pin_of_the_other_place(backups: Backups) -> None:
+    nodes = backups.nodes
+    await backups.run("pinned", **{"second-node": "n2"})
+    volid = (await backups.rows())["pinned"]["volid"]
+    (pin := backups.folder() / f"{volid.rpartition('/')[2]}.protected").touch()  # 0.6 pins only one place
+    await nodes.store.write(pins.FILE, json.dumps({"local/n1": [pins.key_of(volid)]}))
+    as_read = {"notes": "edited", "protected": 0}
+    await nodes.call("PUT", f"/nodes/n2/storage/local/content/{quote(volid, safe='')}", as_read)
+    await backups.run("new", **{"second-node": "n2"})
+    assert pin.exists() and {*await backups.rows("n2")} == {"edited", "new"}

@@ -238,10 +238,12 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
     protected = p.protected
-    if protected is False and not rights.may_delete(ctx, volume.storage):
+    may_unpin = rights.may_delete(ctx, volume.storage)
+    if protected is False and (p.notes is not None or not may_unpin):
         if (backup := await rights.find_backup(ctx, volume)) is not None and backup.protected:
             rights.require_deletion(ctx, volume.storage)
-        protected = None  # a client may send back what it has read
+        elif backup is not None or not may_unpin:  # a renamed backup is not found, but may have a pin
+            protected = None  # a client may send back what it has read, which must not unpin the other places
     storages = ctx.service(Storages)
     storages.volumes.check_unfrozen(volume, "changed")
     kind = storages.of(volume)
