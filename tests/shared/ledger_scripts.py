@@ -106,14 +106,6 @@ RESTIC_FAULTS = {
     """,
 }
 UNMENDED = {
-    "going back keeps a read-only disk",
-    "going back to a replica spares another disk with that key",
-    "going back to a replica names a disk that was deleted",
-    "going back checks the space",
-    "correcting a clock that was behind ends no undo",
-    "a restore keeps the snapshots",
-    "a restore keeps a newer disk with an older one's key",
-    "going back to a backup keeps raw disks",
     "a failover keeps the history of a detached disk",
     "a template's failover keeps the history",
 }

@@ -17,6 +17,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.interface import Peers, plain, to_json
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
+from kvorum.replication.methods.receiving import point_rows
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.source import Sender, Sent
@@ -53,6 +54,8 @@ class DirectPeers(Peers):
         if action == "newest":
             replica = self.receiver.replicas.read(job)
             return replica.newest.id if replica and replica.newest else ""
+        if action == "points":
+            return as_json(point_rows(self.receiver.replicas.read(job)))
         if action == "complete":
             values["keep_point"] = values.pop("beside")
         method = (

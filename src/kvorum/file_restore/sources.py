@@ -194,6 +194,7 @@ def _snapshot(ctx: Context, vmid: int, name: str) -> _Disks:
         raise KvorumError(f"the snapshot '{name}' of {config.label} is being changed; try again afterwards")
     then = config.edit(dict(found.settings), frozenset(config.settings.keys() - found.settings.keys()))
     volumes = {key: (str(disk.volume), name) for key, disk in found.disks.items() if disk.volume}
+    volumes |= {key: (str(disk.volume), "") for key, disk in found.whole_disks.items() if disk.volume}
     version = (found.taken_at, *volumes.values())
     return _Snapshot(
         ctx, Name(vmid=vmid, snapshot=name), version, tree.with_raw_lines(then, found.raw), volumes

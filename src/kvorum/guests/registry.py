@@ -327,7 +327,7 @@ class Registry:
         if is_restored:
             losses = replaced_disks.forgetting(self.store, after.vmid)
         else:
-            losses = replaced_disks.following(self.store, before, after, moved or ())
+            losses = replaced_disks.following(self.store, before, after, moved or (), rewritten)
         await self._write(after, expect, who, [*ids, *losses], passwords, is_restored)
 
     def file_of(self, config: GuestConfig) -> File:

@@ -1,4 +1,4 @@
-"""Remembers when a key such as ``scsi0`` lost its disk. An older backup has another disk under that key.
+"""Remembers when a key such as ``scsi0`` lost its disk. An older copy has another disk under that key.
 
 Volumes' names can't tell that, because they are reused, and change when a disk moves. Nor can ``disk_ids``,
 because a failover or a rollback ends an id, and leaves the backups good.
@@ -7,18 +7,21 @@ because a failover or a rollback ends an id, and leaves the backups good.
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 import msgspec
 
 from kvorum.core import lenient
+from kvorum.guests import disk_ids
+from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
 from kvorum.store import Delete, Store, Write
 
 PATH = "replaced-disks/{vmid}"
-_BACKUPS = "backup-state.json"
-"""A cluster without this file has never made a backup."""
+_COPIES = ("backup-state.json", "replication.cfg")
+"""A cluster without these files has never made a backup or a replica."""
+_MAX_IDS = 8
 
 
 class _Loss(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -29,6 +32,10 @@ class _Loss(msgspec.Struct, frozen=True, omit_defaults=True):
     """The lost disk, for as long as the guest has it. Its return to the key takes the loss back."""
     earlier: float = 0
     """The time of the key's previous loss."""
+    ids: tuple[str, ...] = ()
+    """The ids of the last disks that the key has lost."""
+    ended: tuple[str, ...] = ()
+    """The last ids that the key's present disk had before rollbacks."""
 
 
 def times(store: Store, vmid: int) -> dict[str, float]:
@@ -36,22 +43,61 @@ def times(store: Store, vmid: int) -> dict[str, float]:
     return {key: loss.at for key, loss in _read(store, vmid).items()}
 
 
+def since_replica(store: Store, vmid: int, at: float, ids: Mapping[str, str]) -> set[str]:
+    """Returns the keys that have lost their disk since a replica of the time ``at``, with these ids.
+
+    The times, in whole seconds, decide only for an id that is not remembered.
+    """
+    losses = ((key, loss) for key, loss in _read(store, vmid).items() if ids.get(key) not in loss.ended)
+    return {key for key, loss in losses if int(loss.at) > at or ids.get(key) in loss.ids}
+
+
+def since_backup(store: Store, config: GuestConfig, at: float, volumes: Mapping[str, str]) -> set[str]:
+    """Returns the keys that may have another disk than in a backup of the time ``at``, with these volumes.
+
+    The volumes' names count too, because a clock may have been wrong.
+    """
+    losses, present = _read(store, config.vmid), _attached(config)
+    keys = losses.keys() & present.keys()
+    return {key for key in keys if losses[key].at >= at or volumes.get(key, present[key]) != present[key]}
+
+
 def following(
-    store: Store, before: GuestConfig, after: GuestConfig, moved: Collection[str] = ()
+    store: Store,
+    before: GuestConfig,
+    after: GuestConfig,
+    moved: Collection[str] = (),
+    rewritten: Collection[str] = (),
 ) -> list[Write | Delete]:
     """Returns the operations for the transaction that writes ``after``. The ``moved`` volumes are no loss."""
-    if before.lock or after.lock or store.read(_BACKUPS) is None:
-        return []  # an operation that takes a lock keeps the disks' history
-    stored, old, new = _read(store, after.vmid), _attached(before), _attached(after)
+    old, new = _attached(before), _attached(after)
+    if before.lock or after.lock:
+        # An operation that takes a lock keeps the disks' history, unless it attaches an unused disk.
+        unused = (
+            {disk.file for disk in before.unused.values()} if before.lock == tree.Step.ROLL_BACK.lock else ()
+        )
+        old = {key: volume for key, volume in old.items() if new.get(key) in unused}
+        if not (old or rewritten):
+            return []
+    if not any(map(store.read, _COPIES)) and not tree.may_have_undo(before):
+        return []
+    stored = _read(store, after.vmid)
     losses = dict(stored)
+    known = disk_ids.read(store, after.vmid)
     for key, volume in old.items():
         if new.get(key) != volume and volume not in moved:
-            losses[key] = _Loss(time.time(), volume, stored.get(key, _Loss(0)).at)
+            last = stored.get(key, _Loss(0))
+            ids = (*last.ids, disk_ids.of(known, volume).id)
+            losses[key] = _Loss(time.time(), volume, last.at, tuple(filter(None, ids))[-_MAX_IDS:])
     for key, loss in losses.items():
+        id = disk_ids.of(known, new.get(key, "")).id
         if new.get(key) == loss.volume:
-            losses[key] = _Loss(loss.earlier)
+            loss = _Loss(loss.earlier, ids=tuple(each for each in loss.ids if each != id))
         elif loss.volume and loss.volume not in volumes_of(after):
-            losses[key] = _Loss(loss.at)
+            loss = msgspec.structs.replace(loss, volume="", earlier=0)
+        if id and new[key] in rewritten:
+            loss = msgspec.structs.replace(loss, ended=(*loss.ended, id)[-_MAX_IDS:])
+        losses[key] = loss
     if not (losses := {key: loss for key, loss in losses.items() if loss.at}):
         return forgetting(store, after.vmid)
     return [] if losses == stored else [Write(PATH.format(vmid=after.vmid), msgspec.json.encode(losses))]

@@ -61,9 +61,14 @@ POINT_PREFIX = "replica-"
 """The beginning of the name of a restore point's snapshot. The point's id follows."""
 _SCOPE = "snapscope"
 """Has the value ``disks`` during a rollback that leaves the guest's settings as they are."""
+COVERED = "snapdisks"
+"""Lists the keys of the disks whose storage has the snapshot, or is ``none``.
+
+By default, those are the guest's own writable disks.
+"""
 _SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
-    "vmstate", EXPIRY, _SCOPE,
+    "vmstate", COVERED, EXPIRY, _SCOPE,
 })  # fmt: skip
 """The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
 _NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
@@ -160,8 +165,21 @@ class Snapshot:
 
     @property
     def disks(self) -> dict[str, Disk]:
-        """The drives that the snapshot includes, by key. These are the guest's own writable drives."""
-        return _disks(self.vmid, self.settings, foreign=False)
+        """The drives whose storage has the snapshot, by key. See ``COVERED``."""
+        if COVERED not in self.settings:
+            return _disks(self.vmid, self.settings, foreign=False)
+        keys = self.settings[COVERED].split(",")
+        drives = _drives_and_unused(self.settings).items()
+        return {key: disk for key, disk in drives if key in keys and not is_foreign(self.vmid, disk)}
+
+    @property
+    def whole_disks(self) -> dict[str, Disk]:
+        """The writable drives that have the snapshot's state as their present content.
+
+        A rollback attaches them, so the snapshot ends with it.
+        """
+        writable = _disks(self.vmid, self.settings, foreign=False) if COVERED in self.settings else {}
+        return {key: disk for key, disk in writable.items() if key not in self.disks}
 
     @property
     def excluded_disks(self) -> dict[str, Disk]:
@@ -278,6 +296,11 @@ def unsettled(config: GuestConfig) -> bool:
     return any(plain_text.stripped(line.partition(":")[0]) == "snapstate" for line in candidates)
 
 
+def may_have_undo(config: GuestConfig) -> bool:
+    """Returns whether a guest seems to have a snapshot that undoes going back. Parses no sections."""
+    return any(",until=" in line for line in config.document.lines)
+
+
 def snapshot(config: GuestConfig, name: str) -> Snapshot:
     """Returns one snapshot. Raises ``GuestError`` if there is none with this name."""
     if name not in names_of(config):
@@ -336,7 +359,7 @@ def begun(config: C, name: str, taken_at: int, description: str, extra: Mapping[
     settings = {
         key: value
         for key, value in {**config.ignored, **config.settings}.items()
-        if key not in _NOT_COPIED and not re.fullmatch(r"unused\d+", key)
+        if key not in _NOT_COPIED and not _is_unused(key)
     }
     if parent := config.text("parent"):
         settings["parent"] = parent
@@ -414,7 +437,8 @@ def rolled_back(config: C, name: str, generation: str) -> C:
         raise GuestConfigError(
             f"{config.label} can't be rolled back to '{name}': {blocker}; correct it in the file"
         )
-    settings = {k: v for k, v in target.settings.items() if k not in _NOT_COPIED | {"protection"}}
+    omitted = _NOT_COPIED | {"protection", *filter(_is_unused, target.settings)}
+    settings = {key: value for key, value in target.settings.items() if key not in omitted}
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = generation
     settings["parent"] = name
@@ -435,9 +459,14 @@ def rolled_back(config: C, name: str, generation: str) -> C:
 
 
 def disks_to_roll_back(config: GuestConfig, target: Snapshot) -> dict[str, Disk]:
+    """Returns the disks that a recorded rollback changes."""
+    return overwritten(config, target.name, disks_only=_SCOPE in target.settings)
+
+
+def overwritten(config: GuestConfig, name: str, *, disks_only: bool) -> dict[str, Disk]:
     """Returns the disks that a rollback changes. One that keeps the settings leaves detached disks alone."""
     attached = {disk.file for disk in disks(config).values()}
-    return {k: d for k, d in target.disks.items() if d.file in attached or _SCOPE not in target.settings}
+    return {k: d for k, d in snapshot(config, name).disks.items() if d.file in attached or not disks_only}
 
 
 def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
@@ -453,12 +482,12 @@ def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
     return settled.edit(changes, frozenset({"lock"}))
 
 
-def with_snapshots_of(before: GuestConfig, after: C) -> C:
+def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool) -> C:
     """Returns a restored guest's configuration with the snapshots of the disks that it had before.
 
-    The guest keeps its notes too, because no snapshot could bring them back.
+    With ``keeps_notes``, the guest keeps its notes too, because no snapshot could bring them back.
     """
-    if notes := before.document.description:
+    if keeps_notes and (notes := before.document.description):
         after = after.edit({"description": notes})
     for each in snapshots(before).values():
         after = with_snapshot(after, each)
@@ -490,7 +519,8 @@ def deleted(config: C, name: str, *, keeps_volumes: bool = True) -> C:
     distinct = {setting for settings in others.values() for setting in settings.items()}
     drives = ({key: value} for key, value in distinct if is_disk_key(key))
     referenced = {disk.file for each in drives for disk in _disks(config.vmid, each, foreign=False).values()}
-    return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
+    own = (target.disks | target.whole_disks).values()
+    return _with_unused(after, [disk for disk in own if disk.file not in referenced])
 
 
 def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
@@ -498,7 +528,7 @@ def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
     changes: dict[str, dict[str, str]] = {}
     for each in snapshots(config).values():
         settings = changes[each.name] = {}
-        for key, disk in parse_drives(each.settings).items():
+        for key, disk in _drives_and_unused(each.settings).items():
             if names.get(disk.file, disk.file) != disk.file:
                 options = {name: value for name, value in disk.options.items() if name != "format"}
                 settings[key] = str(Disk(names[disk.file], options))
@@ -519,6 +549,22 @@ def described(config: C, name: str, description: str) -> C:
 def expiry(name: str, *, until: int = 0, job: str = "") -> dict[str, str]:
     """Returns the setting for the section of a snapshot that expires at a time, or by a job's retention."""
     return {EXPIRY: f"{name},job={job}" if job else f"{name},until={until}"}
+
+
+def covering(config: GuestConfig, wanted: Mapping[str, Disk]) -> dict[str, str]:
+    """Returns the settings for the section of a snapshot that only the storages of these disks have."""
+    if wanted.keys() == disks(config).keys():
+        return {}
+    unused = {key: disk.file for key, disk in wanted.items() if _is_unused(key)}
+    return {COVERED: ",".join(sorted(wanted)) or "none", **unused}
+
+
+def _is_unused(key: str) -> bool:
+    return re.fullmatch(r"unused\d+", key) is not None
+
+
+def _drives_and_unused(settings: Mapping[str, str]) -> dict[str, Disk]:
+    return parse_drives(settings) | {key: Disk(file, {}) for key, file in settings.items() if _is_unused(key)}
 
 
 def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str, Disk]:

@@ -20,11 +20,6 @@ def expired(things: Iterable[Thing], *, kept: Iterable[Thing]) -> Permit:
     return _except(things, kept)
 
 
-def overdue(things: Iterable[Thing], *, until: float, now: float) -> Permit:
-    """Permits what was kept for an undo, after its time in Unix seconds. ``until`` 0 means for ever."""
-    return Permit(things if 0 < until <= now else ())
-
-
 def gives_way(things: Iterable[Thing], *, kept: Iterable[Thing]) -> Permit:
     """Permits what goes early because its storage is nearly full, except what a hold keeps."""
     return _except(things, kept)

@@ -53,7 +53,11 @@ class RestoreOptions:
     shutdown: bool = False
     """Whether to shut down the guest that is overwritten."""
     keeps_present: bool = False
-    """Whether the overwritten guest keeps its snapshots, and gets one more that undoes the restore."""
+    """Whether the overwritten guest gets a snapshot that undoes the restore."""
+    keeps_snapshots: bool = False
+    """Whether the overwritten guest keeps its snapshots. ``keeps_present`` needs that."""
+    is_planned: bool = False
+    """Whether a plan has decided these two. Otherwise ``undo.for_restore`` does."""
     skips_damage: bool = False
     """Whether the pieces of a VM's backup that can't be read become zeros."""
 

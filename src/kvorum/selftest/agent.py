@@ -26,6 +26,7 @@ from kvorum.network.steps import Running
 from kvorum.network.vnets import stored
 from kvorum.node.iptables import problems as iptables
 from kvorum.node.services import ServiceControl
+from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.qemu.process import is_older_than
 from kvorum.qemu.runtime import RunFiles
@@ -220,7 +221,7 @@ class Agent:
             case "create" | "create-windows":
                 call = await self._creation(step, self._image(run))
             case "restore":
-                call = await self._restoration(step)
+                return await self._restore(step)
             case _:
                 call = _plain_call(self._store.node, step)
         return await self._ctx.service(Steps).call(self._ctx, *call)
@@ -242,11 +243,14 @@ class Agent:
             }
         return "POST", f"/nodes/{self._store.node}/qemu", settings
 
-    async def _restoration(self, step: OnGuest) -> _Call:
+    async def _restore(self, step: OnGuest) -> Taken:
+        """Start a restore that keeps no former disk, which the later steps would have to copy."""
         if not (backups := await self._storages.content(step.target, step.vmid, ("backup",))):
             raise KvorumError(f"storage '{step.target}' does not list the new backup")
         archive = max(backup.volid for backup in backups)
-        return "POST", f"/nodes/{self._store.node}/qemu", {"vmid": step.vmid, "archive": archive, "force": 1}
+        ctx, options = self._ctx, RestoreOptions(step.vmid, archive, force=True, is_planned=True)
+        work = await ctx.service(Restoring).work(ctx, options)
+        return Taken(upid=ctx.service(TaskRunner).start(work, ctx.identity.name))
 
 
 def _plain_call(node: str, step: OnGuest) -> _Call:

@@ -50,6 +50,7 @@ from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.reconciler import TICK_S, Signal, running
 from kvorum.core.recovery import Finisher, Recovery, Urgency
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.gate import Participant
 from kvorum.guests.registry import Registry
@@ -203,6 +204,8 @@ def build(
     recovery = services.add(Recovery, Recovery(store, guests.finishers))
     services.add(Leftovers, Leftovers(manager, storages, recovery, base.keepers))
     host = _host(base, manager, recovery)
+    ages = Stopwatches(paths.state / "undo-snapshots.json")
+    expiry = services.add(Expiry, Expiry(manager, storages, get(Snapshots), ages))
     lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
     services.checks.add(unpruned.CHECK, lister.problems, on=[lister.listed.watch, store.on_files("jobs.cfg")])
 
@@ -221,7 +224,7 @@ def build(
         "lost guests": _left_off(base, manager, host).running(),
         "failed applications": running(FailedApplications(manager, host, base.tasks).reconciler),
         "second runs": running(set_aside_files.second_runs(manager, base.tasks, base.paths.database)),
-        "expired snapshots": running(Expiry(manager, storages, get(Snapshots)).reconciler),
+        "expired snapshots": running(expiry.reconciler),
         "notifications": notifications,
         "replication": components.running("replication"),
         "backup": components.running("backups", "snapshot_jobs", "restores", "twins", "single_files"),

@@ -10,6 +10,7 @@ from kvorum.core.loading import load
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S
 from kvorum.core.recovery import Recovery
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import waits_to_go_off
 from kvorum.ha.daemons.agent import GuestAgent
@@ -63,6 +64,7 @@ from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.records import verified
 from kvorum.replication.records.descent import Descent
 from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.replication.records.holds import ReplicaHolds
 from kvorum.replication.records.indexes import Indexes, LastStateClaims, ReplicaClaims
 from kvorum.replication.sync.problems import GuestsAlone
 from kvorum.replication.sync.source import Sessions
@@ -158,6 +160,7 @@ def _copies(base: Base) -> None:
         SessionHost(
             store, storages, replicas, manager.starter.resources, base.paths.sync_sessions, state / "overlays"
         ),
+        ReplicaHolds(store, Stopwatches(state / "undo-replicas.json")),
         base.paths.replication_run,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.before_run(request),

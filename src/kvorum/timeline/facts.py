@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterable
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import firewall
+from kvorum.core.ids import VolumeId
+from kvorum.guests import firewall, replaced_disks
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.interface import Context
-from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.destroy import Removal
-from kvorum.operations.snapshots.disks import Disks
-from kvorum.operations.snapshots.requests import is_full
+from kvorum.operations.snapshots import undo
 from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.operations.snapshots.state_volume import SPARE_MIB, default_state_storage
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.storage.snapshot_cost import is_short
-from kvorum.storage.space import shortage
-from kvorum.timeline.plan import Code, Effect, Facts, Target, Wishes, effect
+from kvorum.storage.space import Need, shortage
+from kvorum.timeline.model import Entry
+from kvorum.timeline.plan import Code, Effect, Facts, Target, Wishes, effect, keeps_settings
 
 
 async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes) -> Facts:
@@ -39,16 +41,14 @@ async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes) -> Fac
         return await _from_other_nodes(ctx, vmid, target, facts)
     facts = replace(facts, runs=ctx.service(GuestManager).running(vmid) is not None)
     if target.way == "replica":
-        return replace(facts, obstacle=_obstacle_on_target(ctx, target))
-    if name := target.entry.snapshot:
-        snapshots = ctx.service(Snapshots)
-        in_the_way = await snapshots.in_the_way(vmid, name)
-        await snapshots.check_rollback(vmid, name, in_the_way)
-        obstacle = await _obstacle_to_snapshot(ctx, config) or _obstacle_to_rollback(ctx, config, name)
-        return replace(facts, obstacle=obstacle, in_the_way=in_the_way)
+        return await _for_replica(ctx, target, facts)
+    facts = replace(facts, may_undo=undo.may_undo(ctx, vmid))
+    if target.entry.snapshot:
+        return await _for_snapshot(ctx, config, target.entry, facts)
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER), may_run=True)
-    obstacle = await _obstacle_to_snapshot(ctx, config)
+    facts = replace(facts, replaced=replaced_disks.since_backup(ctx.store, config, target.entry.time, {}))
+    obstacle = await _obstacle_to_snapshot(ctx, config, undo.scope(ctx, config))
     return replace(facts, obstacle=obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes))
 
 
@@ -68,58 +68,84 @@ async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Fact
     return replace(facts, primary="" if is_lost else survey.primary, to_confirm=survey.to_confirm)
 
 
-def _obstacle_on_target(ctx: Context, target: Target) -> Effect | None:
+async def _for_replica(ctx: Context, target: Target, facts: Facts) -> Facts:
     """A guest whose data ransomware has replaced may no longer fit beside its earlier replicas."""
     from kvorum.replication.jobs.runner import Runner
+    from kvorum.replication.records.config import jobs
+    from kvorum.replication.transfer.rollback import Rollback
 
     copy = target.entry.copy
     assert copy is not None
-    return effect(Code.NO_SPACE, [copy["node"]]) if ctx.service(Runner).lacks_space(copy["job"]) else None
+    job = jobs(ctx.store).get(copy["job"])
+    match = await ctx.service(Rollback).match(job, copy["copy"]) if job is not None else None
+    lacks_space = ctx.service(Runner).lacks_space(copy["job"])
+    return replace(
+        facts, match=match, obstacle=effect(Code.NO_SPACE, [copy["node"]]) if lacks_space else None
+    )
 
 
-async def _obstacle_to_snapshot(ctx: Context, config: GuestConfig) -> Effect | None:
-    """Returns why no snapshot of the present disks can be taken."""
-    storages, disks = ctx.service(Storages), tree.disks(config)
-    if not await _has_its_disks(ctx, config):
-        return effect(Code.DAMAGED)
-    unable = []
-    for key, disk in disks.items():
-        try:
-            Disks(storages, config.vmid, None, config.type).check({key: disk})
-        except KvorumError:
-            unable.append(key)
-    if config.template or config.lock == SUSPENDED:
-        return effect(Code.NO_SNAPSHOTS_NOW)
-    if unable:
-        return effect(Code.NO_SNAPSHOTS, unable)
-    if is_full(ctx, config):
-        return effect(Code.TOO_MANY)
-    names = sorted({disk.volume.storage for disk in disks.values() if disk.volume is not None})
-    short = [name for name in names if await is_short(storages, [name])]
-    return effect(Code.NO_SPACE, short) if short else None
+async def _for_snapshot(ctx: Context, config: GuestConfig, entry: Entry, facts: Facts) -> Facts:
+    snapshots, vmid, name = ctx.service(Snapshots), config.vmid, entry.snapshot
+    assert name
+    in_the_way = await snapshots.in_the_way(vmid, name)
+    await snapshots.check_rollback(vmid, name, in_the_way)
+    disks = tree.overwritten(config, name, disks_only=keeps_settings(entry, config))
+    written = {disk.file for disk in disks.values()}
+    must_run = facts.runs and bool(entry.memory) and not _may_start_from(ctx, vmid, name)
+    scope = undo.scope(ctx, config, written, runs=must_run)
+    covered = {disk.file for disk in scope.disks.values()}
+    obstacle = await _obstacle_to_snapshot(ctx, config, scope) or _obstacle_to_rollback(
+        ctx, written & covered
+    )
+    return replace(
+        facts,
+        obstacle=obstacle,
+        in_the_way=in_the_way,
+        covered=covered,
+        must_run=must_run,
+        saves_memory=must_run and await _can_save_memory(ctx, vmid, scope),
+        replaced=replaced_disks.times(ctx.store, vmid).keys(),
+    )
 
 
-async def _has_its_disks(ctx: Context, config: GuestConfig) -> bool:
-    store, storages = ctx.store, ctx.service(Storages)
-    if ctx.service(DiskFailures).of(config.vmid):
-        return False
-    if len(store.membership.nodes) > 1:
-        from kvorum.replication.records import primary
-
-        if primary.node_of(store, config.vmid) not in ("", store.node):
-            return False
+def _may_start_from(ctx: Context, vmid: int, name: str) -> bool:
+    operation = Operation(Kind.ROLLBACK, vmid, Origin.USER, starts_from=name)
     with contextlib.suppress(KvorumError):
-        volumes = [disk.volume for disk in tree.disks(config).values() if disk.volume is not None]
-        return all([await storages.of(volume).exists(volume) for volume in volumes])
+        ctx.service(GuestManager).gate.ask_participants(operation)
+        return True
     return False
 
 
-def _obstacle_to_rollback(ctx: Context, config: GuestConfig, name: str) -> Effect | None:
+async def _can_save_memory(ctx: Context, vmid: int, scope: undo.Scope) -> bool:
+    storages, config = ctx.service(Storages), ctx.service(GuestManager).registry.vm_config(vmid)
+    with contextlib.suppress(KvorumError):
+        ctx.service(Snapshots).check_memory(config)
+        kind = storages.get(default_state_storage(config))
+        await storages.space.check([Need(kind.id, (config.memory_mib + SPARE_MIB) << 20)])
+        return kind.capabilities.owners and tree.disks(config).keys() <= scope.disks.keys()
+    return False
+
+
+async def _obstacle_to_snapshot(ctx: Context, config: GuestConfig, scope: undo.Scope) -> Effect | None:
+    """Returns why the present state can't be kept as a snapshot."""
+    if not await undo.has_its_disks(ctx, config):
+        return effect(Code.DAMAGED)
+    if config.template or config.lock == SUSPENDED:
+        return effect(Code.NO_SNAPSHOTS_NOW)
+    if scope.unable:
+        return effect(Code.NO_SNAPSHOTS, scope.unable)
+    if undo.is_full(ctx, config):
+        return effect(Code.TOO_MANY)
+    disks = (*tree.disks(config).values(), *scope.disks.values())
+    names = sorted({disk.volume.storage for disk in disks if disk.volume is not None})
+    short = [name for name in names if await is_short(ctx.service(Storages), [name])]
+    return effect(Code.NO_SPACE, short) if short else None
+
+
+def _obstacle_to_rollback(ctx: Context, written: Iterable[str]) -> Effect | None:
     """On ZFS, the snapshot of the present state would itself be in the way."""
-    storages = ctx.service(Storages)
-    attached = {disk.volume for disk in tree.disks(config).values()}
-    volumes = attached & {disk.volume for disk in tree.snapshot(config, name).disks.values()}
-    names = {each.storage for each in volumes if each and not storages.of(each).capabilities.any_rollback}
+    storages, volumes = ctx.service(Storages), map(VolumeId.parse, written)
+    names = {each.storage for each in volumes if not storages.of(each).capabilities.any_rollback}
     return effect(Code.ONLY_NEWEST, sorted(names)) if names else None
 
 
@@ -132,7 +158,7 @@ async def _obstacle_to_new_disks(
     names = {wishes.storage} if wishes.storage else {volume.storage for volume in sizes}
     if len(names) == 1:  # only the restore knows which disk has how much of the backup
         for name, status in (await storages.space.look(names)).items():
-            if shortage(status, target.entry.size, storage=name, node=node):
+            if shortage(status, target.entry.size, storage=name, node=node, reserves=2):
                 return effect(Code.NO_SPACE, [name])
     if ctx.store.read("replication.cfg") is None:
         return None

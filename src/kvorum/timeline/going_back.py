@@ -14,7 +14,17 @@ from kvorum.operations.snapshots import requests
 from kvorum.store.node_versions import node_versions
 from kvorum.timeline import facts as finding
 from kvorum.timeline import model, reader
-from kvorum.timeline.plan import Code, Facts, Plan, Target, Wishes, plan_of, target_of
+from kvorum.timeline.plan import (
+    Code,
+    Facts,
+    Plan,
+    Target,
+    Wishes,
+    keeps_snapshots,
+    plan_of,
+    restored_volumes,
+    target_of,
+)
 
 
 async def plan(ctx: Context, vmid: int, wishes: Wishes) -> tuple[Plan, Target, Facts]:
@@ -40,6 +50,8 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
         extras = requests.Extras(
             shuts_down=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),
             disks_only=made.says(Code.SAME_SETTINGS), deleting=facts.in_the_way,
+            saves_memory=facts.saves_memory,
+            dropping=restored_volumes(target.entry, facts) if made.keep else (),
         )  # fmt: skip
         return await requests.roll_back(ctx, vmid, name, start=bool(made.start), extras=extras)
     place = target.places[0]
@@ -47,6 +59,7 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
         vmid, place.volid or "", wishes.storage or "", force=facts.config is not None,
         start=bool(made.start), archive_node="" if place.node == made.node else place.node,
         shutdown=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),
+        keeps_snapshots=keeps_snapshots(wishes, facts), is_planned=True,
     )  # fmt: skip
     if made.type == "lxc":
         return await container_restore.work(ctx, options, False, "", "")

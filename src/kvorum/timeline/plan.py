@@ -7,7 +7,7 @@ or names a loss.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal
@@ -18,6 +18,8 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.plain_text import listed
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import volume_references
+from kvorum.keep.going_back import Match
 from kvorum.storage.prune import is_of_container
 from kvorum.timeline.model import Entry, Place, Timeline
 
@@ -29,6 +31,7 @@ class Code(StrEnum):
     """What a plan can say."""
 
     KEPT_AS_SNAPSHOT = "kept-as-snapshot"
+    KEPT_FOR_OTHERS = "kept-for-others"
     KEPT_AS_REPLICA = "kept-as-replica"
     KEPT_ON_NODE = "kept-on-node"
     SAME_SETTINGS = "same-settings"
@@ -42,6 +45,8 @@ class Code(StrEnum):
     LEFT_OUT = "left-out"
     DETACHED = "detached"
     UNCHANGED = "unchanged"
+    GONE = "gone"
+    OTHER_KEY = "other-key"
     PENDING = "pending"
     SHUT_DOWN = "shut-down"
     STOPPED = "stopped"
@@ -57,6 +62,7 @@ class Code(StrEnum):
     SNAPSHOTS = "snapshots"
     SOME_SNAPSHOTS = "some-snapshots"
     OVERWRITTEN = "overwritten"
+    UNSAVED = "unsaved"
     LACKS = "lacks"
     FIREWALL = "firewall"
 
@@ -64,6 +70,7 @@ class Code(StrEnum):
 _LOST = "All later changes are lost"
 _SENTENCES = {
     Code.KEPT_AS_SNAPSHOT: "Its present state is kept for a day as a snapshot, so you can undo this.",
+    Code.KEPT_FOR_OTHERS: "Its present state is kept for a day, but you lack the right to undo this.",
     Code.KEPT_AS_REPLICA: "Its present disks are kept for a day as a replica, so you can undo this.",
     Code.KEPT_ON_NODE: "Its present disks stay on {names} until you delete them.",
     Code.SAME_SETTINGS: "Its settings stay as they are.",
@@ -77,6 +84,9 @@ _SENTENCES = {
     Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
     Code.DETACHED: "The disk that is {names} now stays as an unused disk.",
     Code.UNCHANGED: "The data of {names} stays as it is now.",
+    Code.GONE: "The replica's {names} does not come back, because the guest no longer has that disk "
+    "attached. A clone of the replica has it.",
+    Code.OTHER_KEY: "The disk that is {names} now goes back too, although it had another key then.",
     Code.PENDING: "Its pending changes to {names} are dropped.",
     Code.SHUT_DOWN: "It is shut down first.",
     Code.STOPPED: "It is stopped at once.",
@@ -90,7 +100,8 @@ _SENTENCES = {
     Code.DAMAGED: f"{_LOST}, because a disk is damaged or missing.",
     Code.SNAPSHOTS: "It loses these snapshots: {names}.",
     Code.SOME_SNAPSHOTS: "It loses the snapshots that the replica lacks.",
-    Code.OVERWRITTEN: "The detached disk {names} goes back too, and its later changes are lost.",
+    Code.OVERWRITTEN: "The detached or read-only disk {names} goes back too, and its later changes are lost.",
+    Code.UNSAVED: "What it has not yet written to its disks is lost, because its memory can't be saved.",
     Code.LACKS: "It goes on without {names}, which the replica lacks.",
     Code.FIREWALL: "The backup's firewall rules replace the present ones for good.",
 }
@@ -181,6 +192,18 @@ class Facts:
     """For a switch, the node that has the guest's present disks."""
     to_confirm: Sequence[str] = ()
     has_firewall: bool = False
+    may_undo: bool = True
+    """Whether the caller may go back to a snapshot."""
+    covered: Collection[str] = ()
+    """The volumes of which the present state would have a snapshot."""
+    must_run: bool = False
+    """Whether the guest resumes from a snapshot's memory only if nobody shuts it down, as under HA."""
+    saves_memory: bool = False
+    """Whether the present state of such a guest can have its memory."""
+    replaced: Collection[str] = ()
+    """The keys that have got another disk since the backup, or since the guest's last restore."""
+    match: Match | None = None
+    """For a rollback to a replica: which disks get its content."""
 
 
 def target_of(timeline: Timeline, vmid: int, wishes: Wishes) -> Target:
@@ -229,18 +252,18 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
     keep = wishes.keep is not False if has_choice else None
     loses, effects = _present_state(way, keep, facts)
     if way == "snapshot":
-        more = _of_snapshot(entry, facts)
+        more = _of_snapshot(entry, bool(keep), facts)
     elif way == "backup":
-        more = _of_backup(target, wishes, bool(keep), facts)
+        more = _of_backup(target, wishes, facts)
     elif way == "switch":
         more = _of_switch(target, facts)
     else:
-        more = [], [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, _lacking_disks(entry))]
+        more = _of_replica(entry, facts)
     loses, effects = loses + more[0], effects + more[1]
     if facts.runs:
         if way == "snapshot":  # HA starts a guest that was just stopped, and none that it has shut down
-            is_given_up = not (keep or _keeps_settings(entry, facts))
-            is_stopped = bool(entry.memory) or (is_given_up and start)
+            is_given_up = not (keep or keeps_settings(entry, facts.config))
+            is_stopped = facts.must_run or (is_given_up and (start or bool(entry.memory)))
         else:
             is_stopped = way == "switch" and bool(timeline.failure) and start
         effects.append(effect(Code.STOPPED if is_stopped else Code.SHUT_DOWN))
@@ -269,20 +292,23 @@ def _present_state(way: Way, keep: bool | None, facts: Facts) -> _Said:
         return [facts.obstacle], []
     if keep is False:
         return [effect(Code.NOT_WANTED)], []
-    return [], [effect(Code.KEPT_AS_REPLICA if way == "replica" else Code.KEPT_AS_SNAPSHOT)]
+    if way == "replica":
+        return [], [effect(Code.KEPT_AS_REPLICA)]
+    unsaved = [effect(Code.UNSAVED)] if facts.must_run and not facts.saves_memory else []
+    return unsaved, [effect(Code.KEPT_AS_SNAPSHOT if facts.may_undo else Code.KEPT_FOR_OTHERS)]
 
 
-def _keeps_settings(entry: Entry, facts: Facts) -> bool:
+def keeps_settings(entry: Entry, config: GuestConfig | None) -> bool:
     """A replica behaves the same wherever it lies, also in the guest's own disks.
 
     If other volumes have replaced those disks, as after a restore, only its settings can attach them again.
     """
     if entry.kind != "restore-point":
         return False
-    assert facts.config is not None and entry.snapshot
-    present = tree.disks(facts.config)
+    assert config is not None and entry.snapshot
+    present = tree.disks(config)
     attached = {disk.file for disk in present.values()}
-    then = tree.snapshot(facts.config, entry.snapshot).disks
+    then = tree.snapshot(config, entry.snapshot).disks
     return all(disk.file in attached or key not in present for key, disk in then.items())
 
 
@@ -291,32 +317,72 @@ def _dropped_changes(config: GuestConfig | None) -> list[Effect]:
     return _naming(Code.PENDING, sorted({*config.pending.changes, *config.pending.delete}) if config else [])
 
 
-def _of_snapshot(entry: Entry, facts: Facts) -> _Said:
+def restored_volumes(entry: Entry, facts: Facts) -> list[str]:
+    """Returns the volumes that a restore has put in the place of those in the snapshot that undoes it.
+
+    The snapshot of the present state keeps them, so they need not become unused disks.
+    """
+    config = facts.config
+    if config is None or not entry.snapshot or not entry.expires or entry.kind != "snapshot":
+        return []
+    target = tree.snapshot(config, entry.snapshot)
+    then = target.disks | target.whole_disks
+    present = {ref.disk.file for ref in volume_references(config, snapshots=False)}
+    former = {key for key, disk in then.items() if disk.file not in present and key not in facts.replaced}
+    needed = {disk.file for disk in then.values()}
+    return [
+        disk.file for key, disk in tree.disks(config).items() if key in former and disk.file not in needed
+    ]
+
+
+def keeps_snapshots(wishes: Wishes, facts: Facts) -> bool:
+    """Returns whether a guest still has its snapshots after a restore."""
+    is_damaged = facts.obstacle is not None and facts.obstacle.code is Code.DAMAGED
+    return wishes.keep is not False and not is_damaged
+
+
+def _of_replica(entry: Entry, facts: Facts) -> _Said:
+    match, effects = facts.match, [effect(Code.SAME_SETTINGS)]
+    if match is None:
+        return [], effects + _naming(Code.UNCHANGED, _lacking_disks(entry))
+    moved = [new for old, new in match.targets.items() if new != old]
+    unchanged = sorted({*_lacking_disks(entry), *match.unchanged}.difference(match.targets.values()))
+    effects += _naming(Code.OTHER_KEY, moved) + _naming(Code.GONE, match.gone)
+    return [], effects + _naming(Code.UNCHANGED, unchanged)
+
+
+def _of_snapshot(entry: Entry, keep: bool, facts: Facts) -> _Said:
     config = facts.config
     assert config is not None and entry.snapshot, "a snapshot is part of its guest's configuration"
-    then = {disk.file for disk in tree.snapshot(config, entry.snapshot).disks.values()}
+    target = tree.snapshot(config, entry.snapshot)
+    then = {disk.file for disk in (target.disks | target.whole_disks).values()}
+    then.update(restored_volumes(entry, facts) if keep else ())
     attached = {disk.file: key for key, disk in tree.disks(config).items()}
     added = [key for volume, key in attached.items() if volume not in then]
     others = [*tree.left_out(config), *tree.bind_mounts(config)]
     loses = _naming(Code.SNAPSHOTS, facts.in_the_way)
-    if _keeps_settings(entry, facts):
+    if keeps_settings(entry, config):
         return loses, [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, added + others)]
-    # A snapshot of the present state covers only the attached disks.
-    loses += _naming(Code.OVERWRITTEN, [key for key, disk in config.unused.items() if disk.file in then])
+    written = {disk.file for disk in target.disks.values()}.difference(
+        attached, facts.covered if keep else ()
+    )
+    drives = (config.disks | config.unused).items()
+    loses += _naming(Code.OVERWRITTEN, [key for key, disk in drives if disk.file in written])
     return loses, _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others) + _dropped_changes(config)
 
 
-def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Said:
+def _of_backup(target: Target, wishes: Wishes, facts: Facts) -> _Said:
     loses, effects = list[Effect](), list[Effect]()
     if facts.config is None:
         effects.append(effect(Code.CREATED, [target.node]))
-    elif not keep:
+    elif not keeps_snapshots(wishes, facts):
         loses += _naming(Code.SNAPSHOTS, tree.names_of(facts.config))
     if facts.has_firewall:
         loses.append(effect(Code.FIREWALL))
     if not wishes.storage:
         effects.append(effect(Code.FORMER_STORAGES))
     effects += _naming(Code.LEFT_OUT, target.entry.detaches or ()) + _dropped_changes(facts.config)
+    effects += _naming(Code.DETACHED, sorted(facts.replaced))
     if len(target.places) > 1:
         effects.append(effect(Code.READ_FROM, [target.places[0].name]))
     if (result := target.places[0].verification) is None or result.state == "failed":

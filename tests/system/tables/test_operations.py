@@ -39,7 +39,6 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.vm import runner as vm_runner
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
 from kvorum.operations.snapshots import memory, quiesce
-from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.store import Rename
@@ -440,6 +439,14 @@ async def remove_orphan(guest: Guest) -> None:
 
 async def restore(guest: Guest) -> None:
     await guest.call("POST", "/nodes/NODE/qemu", vmid=100, force=1, archive=await guest.newest_backup())
+    await delete_undo_states(guest)
+
+
+async def delete_undo_states(guest: Guest) -> None:
+    """The former disks would outlast the later failovers on their old node."""
+    for name in tree.names_of(guest.config):
+        if name.startswith("undo-"):
+            await guest.call("DELETE", f"snapshot/{name}")
 
 
 async def update_image(guest: Guest) -> None:
@@ -451,6 +458,7 @@ async def update_image(guest: Guest) -> None:
 async def restore_container(guest: Guest) -> None:
     backup = await guest.newest_backup()
     await guest.call("POST", "/nodes/NODE/lxc", vmid=100, force=1, restore=1, ostemplate=backup)
+    await delete_undo_states(guest)
 
 
 async def try_backup(guest: Guest) -> None:
@@ -469,7 +477,7 @@ async def roll_back_to_point(guest: Guest) -> None:
 
 async def make_template(guest: Guest) -> None:
     for snapshot in tree.snapshots(guest.config).values():
-        if snapshot.description.strip() == UNDO_NOTE:  # the migration has made it of a restore point
+        if snapshot.until:  # from a restore, or from a restore point that the migration has brought
             await guest.call("DELETE", f"snapshot/{snapshot.name}")
     await guest.call("POST", "template")
 

@@ -157,6 +157,15 @@ async def restore_over(case: Case) -> None:
         await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": case.vmid, "storage": "shared"})
     [backup] = await cluster.call("GET", backups, {"content": "backup"})
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": case.vmid, "archive": backup["volid"], "force": 1})
+    await delete_undo_state(case, "qemu")
+
+
+async def delete_undo_state(case: Case, type: str) -> None:
+    """The disks that a restore replaces go with this snapshot."""
+    path = f"/nodes/n1/{type}/{case.vmid}/snapshot"
+    for row in await case.cluster.call("GET", path):
+        if row["name"].startswith("undo-"):
+            await case.cluster.run("DELETE", f"{path}/{row['name']}")
 
 
 async def delete_snapshot(case: Case) -> None:
@@ -256,6 +265,7 @@ async def restore_over_container(case: Case) -> None:
     await case.configure_container(f"rootfs: {case.volume}\n")
     restore = {"vmid": case.vmid, "ostemplate": backup["volid"], "restore": 1, "force": 1}
     await cluster.run("POST", "/nodes/n1/lxc", restore)
+    await delete_undo_state(case, "lxc")
 
 
 Command = Callable[[Case], Awaitable[None]]

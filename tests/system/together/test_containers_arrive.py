@@ -11,6 +11,7 @@ from container_files import everything, make_tree, needs_root
 from old_server import SYSTEM, run_script
 from old_server import make_tree as make_server
 from three_nodes import ThreeNodes
+from way_back import after_hours
 
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, PermissionDenied
@@ -96,6 +97,7 @@ async def test_a_backup_restores_and_overwrites_only_when_it_is_complete(cluster
 
     archive.write_bytes(whole)
     await cluster.run("POST", LXC, RESTORE | {"force": 1})
+    await after_hours(cluster, 25, 100)
     assert config(cluster).mounts["mp1"] == first.mounts["mp1"] and len(cluster["n1"].images()) == 3
     assert len((await files_of(cluster))["rootfs"]["etc/a"][-1]) == 2 << 20
 

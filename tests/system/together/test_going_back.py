@@ -1,7 +1,6 @@
 """Tests that going back does what its plan says, and can be undone for a day."""
 
 import asyncio
-import time
 from types import SimpleNamespace
 
 import plain_containers
@@ -12,16 +11,14 @@ from replica_bytes import MIB, start, write
 from small_storage import Target
 from snapshot_histories import add_kinds
 from three_nodes import DEADLINE_S, TaskFailed, until
-from way_back import entries, go_back, plan, undo
+from way_back import after_hours, back_up, codes, entries, go_back, plan, snapshot, undo, volumes
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle import power as lifecycle
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.snapshots.undo import Expiry
-from kvorum.storage import Storages
 
 # ruff: noqa: F811
 PATH = "/kvorum/guests/100/go-back"
@@ -31,31 +28,6 @@ PATH = "/kvorum/guests/100/go-back"
 def impatient(monkeypatch):
     """These VMs have no system that would react to the power button."""
     monkeypatch.setattr(lifecycle, "SWITCH_OFF_S", 0.0)
-
-
-def codes(sentences):
-    return [each["code"] for each in sentences]
-
-
-async def snapshot(nodes, name, **options):
-    await nodes.run("POST", f"{nodes.vm(100)}/snapshot", {"snapname": name, **options})
-
-
-async def back_up(nodes, vmid=100):
-    await nodes.run("POST", f"/nodes/{nodes.node_of(vmid)}/vzdump", {"vmid": vmid, "storage": "local"})
-    return (await entries(nodes, vmid, kind="backup"))[0]["id"]
-
-
-async def volumes(nodes, vmid=100):
-    rows = await nodes.call("GET", f"/nodes/{nodes.node_of(vmid)}/storage/local/content", {"vmid": vmid})
-    return {row["volid"] for row in rows if row["content"] != "backup"}
-
-
-async def after_hours(nodes, hours, vmid=100):
-    node, later = nodes[nodes.node_of(vmid)], time.time() + hours * 3600
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.operations.snapshots.undo.time", SimpleNamespace(time=lambda: later))
-        await Expiry(*map(node.service, (GuestManager, Storages, Snapshots))).sweep()
 
 
 async def test_the_disks_before_a_restore_follow_the_guest_and_go_after_a_day(three_nodes):
@@ -190,7 +162,7 @@ async def test_an_overdue_state_waits_for_its_guest_and_for_a_new_note(three_nod
 
     nodes.patch.setattr(lifecycle, "switch_off", slowly)
     await undo(nodes, task)
-    nodes.patch.setattr(Expiry, "_would_pause", describing)
+    nodes.patch.setattr(Expiry, "_must_wait", describing)
     await after_hours(nodes, 25)
     assert (nodes.read(100), len(await entries(nodes))) == (2, 3)
 
@@ -258,6 +230,7 @@ async def test_a_loss_needs_the_digest_of_the_plan_that_names_it(three_nodes):
     await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
     await snapshot(nodes, "one")
     harmless = await plan(nodes, "one")
+    nodes.patch.setattr("kvorum.operations.snapshots.undo._may_choose_disks", lambda _: False)  # as with 0.6
     await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi2": "local:0.001,format=raw", "delete": "scsi1"})
     made = await plan(nodes, "one")
     assert [(each["code"], each["names"]) for each in made["loses"]] == [
@@ -317,7 +290,7 @@ async def test_without_space_the_plan_says_first_that_the_present_state_is_lost(
     backup = await back_up(nodes)
     Target(nodes, room_mib=8, node="n1")
     assert codes((await plan(nodes, "one"))["loses"]) == ["no-space"]
-    assert codes((await plan(nodes, backup))["loses"]) == ["no-space", "snapshots"]
+    assert codes((await plan(nodes, backup))["loses"]) == ["no-space"]
 
 
 async def test_a_guest_whose_changes_no_longer_fit_in_its_replica_can_go_back(three_nodes):
@@ -353,7 +326,7 @@ async def test_on_zfs_the_plan_deletes_only_newer_snapshots_that_would_expire(th
     assert tree.names_of(nodes.config(100)) == ["one"]
 
 
-async def test_a_failed_restore_leaves_no_snapshot_and_the_plain_commands_take_none(three_nodes):
+async def test_a_failed_restore_leaves_no_snapshot_and_a_plain_rollback_takes_none(three_nodes):
     nodes = three_nodes
     await nodes.create(100, scsi0=LOCAL, start=1)
     await nodes.write(100, 1)
@@ -371,7 +344,8 @@ async def test_a_failed_restore_leaves_no_snapshot_and_the_plain_commands_take_n
     await nodes.run(
         "POST", "/nodes/n1/qemu", {"vmid": 100, "archive": backup["places"][0]["volid"], "force": 1}
     )
-    assert not tree.names_of(nodes.config(100)) and len(await volumes(nodes)) == 1
+    await after_hours(nodes, 25)
+    assert tree.names_of(nodes.config(100)) == ["one"] and len(await volumes(nodes)) == 2
 
 
 @needs_mounts
@@ -382,7 +356,7 @@ async def test_a_container_goes_back_to_a_backup_twice_and_undoes_that(cluster):
     await plain_containers.create(cluster)
     backup = await back_up(cluster, 200)
     convert = {"volume": "rootfs", "storage": "local", "format": "qcow2", "delete": 1}
-    assert codes((await plan(cluster, backup, 200))["loses"]) == ["no-snapshots"]
+    assert not (await plan(cluster, backup, 200))["loses"]
     await cluster.run("POST", "/nodes/n1/lxc/200/move_volume", convert)
     await cluster.run("POST", "/nodes/n1/lxc/200/status/start")
     backup = await back_up(cluster, 200)
@@ -393,4 +367,4 @@ async def test_a_container_goes_back_to_a_backup_twice_and_undoes_that(cluster):
     await undo(cluster, first, 200)
     assert file().read_text() == "later" and len(await volumes(cluster, 200)) == 3
     await after_hours(cluster, 25, 200)
-    assert file().read_text() == "later" and len(await volumes(cluster, 200)) == 2
+    assert file().read_text() == "later" and len(await volumes(cluster, 200)) == 1

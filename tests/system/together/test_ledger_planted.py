@@ -26,7 +26,7 @@ from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.tenures import Tenure
-from kvorum.replication.records import replica
+from kvorum.replication.records import holds, replica
 from kvorum.replication.records.index import Index
 from kvorum.storage.kinds.directory import attributes
 
@@ -69,6 +69,11 @@ def free_undo_snapshot(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(undo, "keeping", keeping)
 
 
+def forget_undo_days(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(replica, "UNDO_S", 0)
+    patch.setattr(holds, "UNDO_S", 0)
+
+
 def ignore_pins(patch: pytest.MonkeyPatch) -> None:
     copies = Pruner.copies
     patch.setattr(Pruner, "copies", lambda *given: [c._replace(is_pinned=False) for c in copies(*given)])
@@ -87,7 +92,7 @@ FAULTS = {
         LOST.format(2),
     ),
     "a replica's undo point is not kept": Fault(
-        lambda patch: patch.setattr(replica, "UNDO_S", 0),
+        forget_undo_days,
         "create two=0; replicate; write; go-back; write; replicate; write; replicate",
         LOST.format(2),
     ),

@@ -19,6 +19,12 @@ from kvorum.store import rescue_marker
 GO_BACK = "/kvorum/guests/100/go-back"
 
 
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch):
+    """These VMs have no system that would react to the power button."""
+    monkeypatch.setattr("kvorum.lifecycle.power.SWITCH_OFF_S", 0.0)
+
+
 async def add_job(cluster, number, target, rules):
     job = {"id": f"100-{number}", "target": target, "schedule": "2099-1-1", "prune-points": rules}
     await cluster.call("POST", "/cluster/replication", job)
@@ -120,7 +126,7 @@ async def test_the_state_that_is_kept_for_a_day_outlasts_its_job(three_nodes, en
     if end == "space":
         cluster.patch.setattr(stray_points, "is_short", AsyncMock(return_value=True))
     else:
-        cluster.patch.setattr(ReplicaHolds, "of", lambda *_: NO_HOLDS)
+        cluster.patch.setattr(ReplicaHolds, "of", AsyncMock(return_value=NO_HOLDS))
     await sweep(cluster)
     assert [name for name in cluster["n2"].images() if name.startswith("vm-100-")] == []
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.keep import rules
+from kvorum.keep import going_back, rules
 from kvorum.keep.permit import NOTHING, NotPermitted, Thing
 
 DISK, OTHER = Thing.of_volume("local:a"), Thing.of_volume("local:b")
@@ -36,9 +36,12 @@ def test_a_volume_stays_with_any_part_that_must_stay(ground, hold, held):
     assert permit.covers(OTHER) and not permit.covers(DISK) and not permit.covers(held)
 
 
-@pytest.mark.parametrize(("until", "is_over"), [(0, False), (99, True), (100, True), (101, False)])
-def test_an_undo_state_goes_only_after_its_time(until, is_over):
-    assert rules.overdue([STATE], until=until, now=100).covers(STATE) == is_over
+@pytest.mark.parametrize(
+    ("age_s", "is_short", "goes"),
+    [(86399, False, False), (86400, False, True), (59, True, False), (60, True, True)],
+)
+def test_an_undo_state_goes_after_its_day_or_for_space(age_s, is_short, goes):
+    assert going_back.undo_state(STATE, age_s=age_s, is_short=is_short).covers(STATE) == goes
 
 
 def test_a_duplicate_needs_its_proof():

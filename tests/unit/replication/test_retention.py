@@ -7,6 +7,7 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core import clock
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.replication.records.config import FILE, jobs
 from kvorum.replication.records.holds import ReplicaHolds
 from kvorum.replication.records.replica import UNDO_S, Point, Replica, completed, renewed, thinned
@@ -93,10 +94,13 @@ def test_an_undo_point_gives_way_first_but_only_to_a_run_that_does_not_fit(keep)
 
 
 @pytest.mark.parametrize("days", [-400, 400])
-async def test_an_undo_point_lasts_for_a_real_day_whatever_the_clock_says(monkeypatch, days):
-    replica, holds = with_undo_point(time.time() + UNDO_S), ReplicaHolds(MemoryStore("n1"))
+async def test_an_undo_point_lasts_for_a_real_day_whatever_the_clock_says(monkeypatch, tmp_path, days):
+    replica, holds = (
+        with_undo_point(time.time() - UNDO_S),
+        ReplicaHolds(MemoryStore("n1"), Stopwatches(tmp_path / "ages")),
+    )
     begun, wrong = clock.now(), Point(id="new", at=time.time() + days * UNDO_S, disks={})
     for hours, stays in ((0, True), (23, True), (25, False)):
         monkeypatch.setattr(clock, "now", lambda hours=hours: begun + hours * 3600)
-        points = completed(replica, wrong, HOURLY, (), holds.of(replica)).points
+        points = completed(replica, wrong, HOURLY, (), await holds.of(replica)).points
         assert ("undo" in [point.id for point in points]) == stays

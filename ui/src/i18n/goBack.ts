@@ -12,6 +12,7 @@ const hasReplica = (names: string) => /\breplica-[0-9a-f]{16}\b/.test(names);
 const lost = "All later changes are lost";
 const enSentences: Sentences = {
   "kept-as-snapshot": () => "Its present state is kept for a day as a snapshot, so you can undo this.",
+  "kept-for-others": () => "Its present state is kept for a day, but you lack the right to undo this.",
   "kept-as-replica": () => "Its present disks are kept for a day as a replica, so you can undo this.",
   "kept-on-node": (node) => `Its present disks stay on ${node} as a kept replica, until you delete them.`,
   "same-settings": () => "Its settings stay as they are.",
@@ -25,6 +26,9 @@ const enSentences: Sentences = {
   "left-out": (keys) => `Backups leave out ${keys}: that data stays, but you may have to attach it again.`,
   detached: (keys) => `The disk that is ${keys} now stays as an unused disk.`,
   unchanged: (keys) => `The data of ${keys} stays as it is now.`,
+  gone: (keys) =>
+    `The replica's ${keys} does not come back, because the guest no longer has that disk attached. A clone of the replica has it.`,
+  "other-key": (keys) => `The disk that is ${keys} now goes back too, although it had another key then.`,
   pending: (keys) => `Its pending changes to ${keys} are dropped.`,
   "shut-down": () => "It is shut down first.",
   stopped: () => "It is stopped at once.",
@@ -38,7 +42,9 @@ const enSentences: Sentences = {
   damaged: () => `${lost}, because a disk is damaged or missing.`,
   snapshots: (names) => `It loses these ${hasReplica(names) ? "earlier states" : "snapshots"}: ${names}.`,
   "some-snapshots": () => "It loses the snapshots that the replica lacks.",
-  overwritten: (keys) => `The detached disk ${keys} goes back too, and its later changes are lost.`,
+  overwritten: (keys) =>
+    `The detached or read-only disk ${keys} goes back too, and its later changes are lost.`,
+  unsaved: () => "What it has not yet written to its disks is lost, because its memory can't be saved.",
   lacks: (keys) => `It goes on without ${keys}, which the replica lacks.`,
   firewall: () => "The backup's firewall rules replace the present ones for good.",
 };
@@ -73,6 +79,8 @@ const de: typeof en = {
   sentences: {
     "kept-as-snapshot": () =>
       "Der jetzige Stand bleibt einen Tag als Snapshot erhalten. Sie können den Schritt also rückgängig machen.",
+    "kept-for-others": () =>
+      "Der jetzige Stand bleibt einen Tag erhalten. Ihnen fehlt aber das Recht, den Schritt rückgängig zu machen.",
     "kept-as-replica": () =>
       "Die jetzigen Disks bleiben einen Tag als Replikat erhalten. Sie können den Schritt also rückgängig machen.",
     "kept-on-node": (node) =>
@@ -91,6 +99,10 @@ const de: typeof en = {
       `Sicherungen lassen ${keys} aus. Diese Daten bleiben, müssen aber vielleicht neu angeschlossen werden.`,
     detached: (keys) => `Die jetzige Disk ${keys} bleibt als unbenutzte Disk erhalten.`,
     unchanged: (keys) => `Die Daten von ${keys} bleiben, wie sie jetzt sind.`,
+    gone: (keys) =>
+      `${keys} aus dem Replikat kommt nicht zurück, weil diese Disk nicht mehr angeschlossen ist. Ein Klon des Replikats enthält sie.`,
+    "other-key": (keys) =>
+      `Auch die jetzige Disk ${keys} wird zurückgesetzt. Sie war damals anders angeschlossen.`,
     pending: (keys) => `Die ausstehenden Änderungen an ${keys} werden verworfen.`,
     "shut-down": () => "Der Gast wird vorher heruntergefahren.",
     stopped: () => "Der Gast wird sofort gestoppt.",
@@ -107,7 +119,9 @@ const de: typeof en = {
       `Diese ${hasReplica(names) ? "früheren Stände" : "Snapshots"} gehen verloren: ${names}.`,
     "some-snapshots": () => "Die Snapshots, die dem Replikat fehlen, gehen verloren.",
     overwritten: (keys) =>
-      `Auch die abgehängte Disk ${keys} wird zurückgesetzt. Ihre späteren Änderungen gehen verloren.`,
+      `Auch die abgehängte oder schreibgeschützte Disk ${keys} wird zurückgesetzt. Ihre späteren Änderungen gehen verloren.`,
+    unsaved: () =>
+      "Was der Gast noch nicht auf seine Disks geschrieben hat, geht verloren, weil sich sein Arbeitsspeicher nicht sichern lässt.",
     lacks: (keys) => `Der Gast läuft ohne ${keys} weiter, denn das fehlt im Replikat.`,
     firewall: () => "Die Firewall-Regeln der Sicherung ersetzen die jetzigen endgültig.",
   },

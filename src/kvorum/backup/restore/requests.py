@@ -12,6 +12,7 @@ from kvorum.backup.worker.jobs import Archive
 from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
@@ -48,6 +49,7 @@ class RestoreWork(Restoring):
             if options.force and registry.owner(vmid) is not None:
                 registry.file(vmid)  # the error names the VM's node
             options = replace(options, force=False)  # the rights are checked for a new VM only
+        options, warnings = await undo.for_restore(ctx, options, config) if config else (options, [])
         remote = await self._remote.find(ctx, options)
         archive = remote or await find_archive(ctx, options.archive)
         if is_tar(options.archive) or is_of_container(options.archive):
@@ -71,8 +73,14 @@ class RestoreWork(Restoring):
 
         async def run(log: TaskLog) -> None:
             await note_same_macs(ctx, vmid, cards, log)
+            for warning in warnings:
+                log.warn(warning)
+            if config is not None and registry.exists(vmid):
+                await undo.make_room(ctx, vmid, prepared.needs(own_volumes(config)), log)
             async with noting_damage(storages, volume):
-                keeping = undo.keeping(ctx, vmid, log, wanted=options.keeps_present)
+                keeping = undo.keeping(
+                    ctx, vmid, log, wanted=options.keeps_present, is_promised=options.is_planned
+                )
                 await self._restores.restore(
                     prepared, rate_kib_s=rate, keeping=keeping, who=ctx.identity.name, log=log
                 )

@@ -36,7 +36,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, step
-from kvorum.guests import firewall, windows_passwords
+from kvorum.guests import firewall, replaced_disks, windows_passwords
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
@@ -44,12 +44,11 @@ from kvorum.guests.config.references import own_volumes, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
+from kvorum.operations.snapshots import undo
 from kvorum.operations.volumes.creation import MAC_PREFIX
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import Source, StorageError, StorageKind, Storages
@@ -83,7 +82,7 @@ class Prepared:
     def needs(self, replaced: Collection[VolumeId]) -> list[Need]:
         """Returns the space for the new disks. ``replaced`` are the volumes of the overwritten guest."""
         needs, content = [], self.content
-        replaced = () if self.options.keeps_present else replaced
+        replaced = () if self.options.keeps_present and self.options.is_planned else replaced
         for archived in self.plan.disks:
             kind, _ = self.targets[archived.key]
             data = content.data_bytes.get(archived.device, 0)
@@ -175,15 +174,13 @@ class Restores:
         async with off, keeping or contextlib.nullcontext(), self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
-            permit = rules.named(
-                [*map(Thing.of_volume, old_volumes), *(tree.states(existing) if existing else ())]
-            )
+            going, permit = undo.given_up(existing, keeps_snapshots=options.keeps_snapshots)
             async with (
                 self._storages.space.reserve(prepared.needs(old_volumes)) as room,
                 self._unfinished.operation(
                     vmid,
                     "restore",
-                    volumes=old_volumes,
+                    volumes=going,
                     permit=permit,
                     creates_guest=existing is None,
                     log=log,
@@ -197,9 +194,7 @@ class Restores:
                         before, who, prepared.identity, rules=prepared.plan.firewall or ""
                     )
                 new_disks = await self._allocate(prepared, operation, log)
-                after = _restored_config(prepared.plan, new_disks, before)
-                if options.keeps_present:
-                    after = tree.with_snapshots_of(before, after)
+                after = self._restored_config(prepared, new_disks, before)
                 if options.live:
                     await self._restore_live(prepared, before, after, room, operation, rate_kib_s, who, log)
                 else:
@@ -216,6 +211,29 @@ class Restores:
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
             await power.start(self._manager, vmid, who, log, origin)
+
+    def _restored_config(
+        self, prepared: Prepared, new_disks: Mapping[str, Disk], before: VmConfig
+    ) -> VmConfig:
+        """Returns the restored guest's configuration.
+
+        A guest that is overwritten loses only the disks that its backups cover and that this backup replaces.
+        Its other disks stay as unused ones.
+        """
+        options, plan = prepared.options, prepared.plan
+        settings = {**plan.settings, **{key: str(disk) for key, disk in new_disks.items()}}
+        volumes = {each.key: each.disk.file for each in plan.disks}
+        newer = replaced_disks.since_backup(self._registry.store, before, prepared.content.created, volumes)
+        covered = new_disks.keys() - before.left_out_of_backups - newer
+        replaced = {disk.volume for key, disk in before.disks.items() if key in covered}
+        for ref in volume_references(before, snapshots=False):
+            is_disk = ref.is_owned and not ref.disk.is_cdrom and ref.key != "vmstate"
+            if is_disk and ref.volume not in replaced and ref.disk.file not in settings.values():
+                settings[free_key("unused", settings)] = ref.disk.file
+        after = VmConfig.parse(before.vmid, "", before.document.file).edit(settings)
+        if not options.keeps_snapshots:
+            return after
+        return tree.with_snapshots_of(before, after, keeps_notes="description" not in (options.changes or {}))
 
     async def _check_target_vmid(self, options: RestoreOptions, *, may_run: bool = False) -> VmConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
@@ -437,19 +455,3 @@ def _cloudinit_storage(options: RestoreOptions, disk: Disk) -> str:
 
 def _disk(archived: ArchiveDisk, volume: VolumeId) -> Disk:
     return archived.disk.with_volume(volume, archived.size_bytes)
-
-
-def _restored_config(plan: Plan, new_disks: Mapping[str, Disk], before: VmConfig) -> VmConfig:
-    """Returns the restored guest's configuration.
-
-    A guest that is overwritten loses only the disks that its backups cover and that this backup replaces.
-    Its other disks stay as unused ones.
-    """
-    settings = {**plan.settings, **{key: str(disk) for key, disk in new_disks.items()}}
-    covered = new_disks.keys() - before.left_out_of_backups
-    replaced = {disk.volume for key, disk in before.disks.items() if key in covered}
-    for ref in volume_references(before, snapshots=False):
-        is_disk = ref.is_owned and not ref.disk.is_cdrom and ref.key != "vmstate"
-        if is_disk and ref.volume not in replaced and ref.disk.file not in settings.values():
-            settings[free_key("unused", settings)] = ref.disk.file
-    return VmConfig.parse(before.vmid, "", before.document.file).edit(settings)

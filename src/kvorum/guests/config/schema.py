@@ -273,6 +273,7 @@ COMMON: Mapping[str, Option] = {
     "searchdomain": Option(values.check_search_domains, "domains, separated by blanks", list_normalizer(" ")),
     "snaptime": integer(0),
     "snapstate": TEXT,
+    "snapdisks": TEXT,
     "snapexpiry": TEXT,
     "snapscope": TEXT,
     "startup": property_option(values.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),

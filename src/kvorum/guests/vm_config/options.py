@@ -179,6 +179,7 @@ _INTERNAL = frozenset(
         "running-nets-host-mtu",
         "runningcpu",
         "runningmachine",
+        "snapdisks",
         "snapexpiry",
         "snapscope",
         "snapstate",

@@ -189,7 +189,11 @@ class Clones:
         if is_container := config.type is GuestType.CONTAINER:
             check_is_disk(config.vmid, key, volume)
         format = source.format(volume)
-        snapshot = None if tree.is_never_written(key, disk) else options.snapshot or None
+        snapshot = (
+            options.snapshot
+            if options.snapshot and key in tree.snapshot(config, options.snapshot).disks
+            else None
+        )
         if options.linked(config):
             capabilities = source.capabilities
             if format not in capabilities.clones or (options.snapshot and not capabilities.snapshot_clones):

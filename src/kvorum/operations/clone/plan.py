@@ -81,7 +81,8 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
     if not snapshot:
         return config.settings
     section = tree.snapshot(config, snapshot)
-    return {key: value for key, value in section.settings.items() if key not in section.excluded_disks}
+    omitted = {*section.excluded_disks, tree.COVERED, tree.EXPIRY}
+    return {key: value for key, value in section.settings.items() if key not in omitted}
 
 
 def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:

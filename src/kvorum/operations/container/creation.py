@@ -26,8 +26,6 @@ from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, Card, ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.container_runner import until_installed
 from kvorum.lifecycle.manager import GuestManager
@@ -77,12 +75,15 @@ class Plan:
     shutdown: bool = False
     """Whether to shut down the container that is replaced."""
     keeps_present: bool = False
-    """See ``RestoreOptions``."""
+    keeps_snapshots: bool = False
+    is_planned: bool = False
+    """For these three, see ``RestoreOptions``."""
 
     @property
     def freed(self) -> list[VolumeId]:
         """The volumes whose space comes back at the end."""
-        return own_volumes(self.replaces) if self.replaces is not None and not self.keeps_present else []
+        is_promised = self.keeps_present and self.is_planned
+        return own_volumes(self.replaces) if self.replaces is not None and not is_promised else []
 
 
 def with_macs(
@@ -160,10 +161,11 @@ class Creation:
         async def run(log: TaskLog) -> None:
             if plan.replaces is None and (rights := rights_on(read_users(ctx.store), request.path)):
                 log.line(f"{config.label}: these permissions already exist: {'; '.join(rights)}")
+            ready = await self._with_room(plan, new, log)
             if plan.shutdown and plan.replaces is not None:
                 await self._storages.space.check(new.growth(plan.data_bytes, plan.freed))
             off = power.switched_off(self._manager, vmid, who, log, wanted=plan.shutdown)
-            async with off, self._keeping(plan, log) as current, self._manager.gate.hold(operation):
+            async with off, self._keeping(ready, log) as current, self._manager.gate.hold(operation):
                 await self._check_id(current, operation)
                 await self._create(current, operation, new, log)
                 if plan.is_restore and plan.replaces is not None:
@@ -183,6 +185,15 @@ class Creation:
             result=f"{config.label} is {'restored' if plan.is_restore else 'created'}",
         )
 
+    async def _with_room(self, plan: Plan, new: NewVolumes, log: TaskLog) -> Plan:
+        """Let the states of earlier restores give way, if need be. Returns the plan that knows of it."""
+        registry, vmid = self._manager.registry, plan.config.vmid
+        if plan.replaces is None or not snapshot_tree.may_have_undo(plan.replaces):
+            return plan
+        registry.file_of(plan.replaces)  # the rights were checked against this version
+        await undo.make_room(self._ctx, vmid, new.growth(plan.data_bytes, plan.freed), log)
+        return replace(plan, replaces=registry.container_config(vmid))
+
     @contextlib.asynccontextmanager
     async def _keeping(self, plan: Plan, log: TaskLog) -> AsyncIterator[Plan]:
         """Take the snapshot that undoes a restore, if it is wanted. Yields the plan that knows of it."""
@@ -191,7 +202,7 @@ class Creation:
             yield plan
             return
         registry.file_of(plan.replaces)  # the rights were checked against this version
-        async with undo.keeping(self._ctx, vmid, log, wanted=True):
+        async with undo.keeping(self._ctx, vmid, log, wanted=True, is_promised=plan.is_planned):
             yield replace(plan, replaces=registry.container_config(vmid))
 
     async def _convert(self, vmid: int, log: TaskLog) -> None:
@@ -215,10 +226,7 @@ class Creation:
 
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
-        old_volumes = own_volumes(before) if before is not None else []
-        permit = rules.named(
-            [*map(Thing.of_volume, old_volumes), *(snapshot_tree.states(before) if before else ())]
-        )
+        old_volumes, permit = undo.given_up(before, keeps_snapshots=plan.keeps_snapshots)
         async with (
             self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
@@ -247,8 +255,10 @@ class Creation:
                 check_added(self._ctx, config, further)
             more = NewVolumes(self._storages, self._volumes, vmid, further, plan.qcow2)
             after = config.edit({**further, **await more.create(record, log.line)})
-            if plan.keeps_present:
-                after = snapshot_tree.with_snapshots_of(before, after)
+            if plan.keeps_snapshots:
+                after = snapshot_tree.with_snapshots_of(
+                    before, after, keeps_notes="description" not in plan.chosen
+                )
             await self._manager.gate.commit_new_disks(operation, before, after, permit)
 
     async def _fill(

@@ -12,6 +12,7 @@ from kvorum.container import inside
 from kvorum.container.inside import backups
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.guests import replaced_disks
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
@@ -29,7 +30,9 @@ from kvorum.operations.rights import (
     with_lines_kept_for_root,
 )
 from kvorum.operations.same_macs import note_same_macs
+from kvorum.operations.snapshots import undo
 from kvorum.storage import StorageEntry, Storages, identities
+from kvorum.storage.prune import parse_backup_name
 
 
 class Backup(ABC):
@@ -103,10 +106,13 @@ async def work(
     if present is not None and (password or ssh_keys):
         ctx.require(request.path, "VM.Allocate")
     backup, identity = await _source(ctx, options)
+    options, warnings = await undo.for_restore(ctx, options, present) if present else (options, [])
+    newer = await _newer_volumes(ctx, options, backup, present) if present else set()
     restored = await asyncio.to_thread(
-        plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__
+        plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__, newer
     )
-    config, warnings = restored.config, list(restored.warnings)
+    config = restored.config
+    warnings += restored.warnings
     given = {key: config.settings[key] for key in config.cards if key in changes}
     config = config.edit(with_host_managed(given, config.edit({}, frozenset(given))))
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
@@ -143,9 +149,21 @@ async def work(
         config, fill, options.archive, replaces=present, pool=options.pool, start=options.start,
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
         firewall=filter.rules, qcow2=restored.qcow2, shutdown=options.shutdown and present is not None,
-        keeps_present=options.keeps_present,
+        keeps_present=options.keeps_present, keeps_snapshots=options.keeps_snapshots,
+        is_planned=options.is_planned,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
+
+
+async def _newer_volumes(
+    ctx: Context, options: RestoreOptions, backup: Backup, present: ContainerConfig
+) -> set[str]:
+    """Returns the keys that have got another volume since a backup."""
+    saved = await asyncio.to_thread(ContainerConfig.parse, options.vmid, backup.saved.config, backups.CONFIG)
+    name = options.archive
+    parsed = parse_backup_name(f":backup/{Path(name).name}" if name.startswith("/") else name)
+    volumes = {key: disk.file for key, disk in saved.disks.items()}
+    return replaced_disks.since_backup(ctx.store, present, parsed[2].timestamp() if parsed else 0, volumes)
 
 
 async def _source(ctx: Context, options: RestoreOptions) -> tuple[Backup, str]:

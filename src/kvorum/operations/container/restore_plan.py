@@ -6,7 +6,7 @@ checks, and it names no volume that the backup names.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
 
@@ -43,15 +43,19 @@ class Restored:
 
 
 def plan_of(
-    text: str, options: RestoreOptions, present: ContainerConfig | None, has_storage: Callable[[str], bool]
+    text: str,
+    options: RestoreOptions,
+    present: ContainerConfig | None,
+    has_storage: Callable[[str], bool],
+    newer: Collection[str] = (),
 ) -> Restored:
     """Returns the plan for a backup whose configuration is ``text``. Raises ``KvorumError``.
 
     ``present`` is the container that the restore overwrites. As in Proxmox VE, a ``rootfs`` among the changes
-    replaces all of the backup's mount points.
+    replaces all of the backup's mount points. ``newer`` are the keys that have got another volume since.
     """
     changes = dict(options.changes or {})
-    if present is not None and options.keeps_present:
+    if present is not None and options.keeps_snapshots:
         present = tree.without_snapshots(present)  # they stay, and keep their own volumes
     saved = ContainerConfig.parse(options.vmid, text, "pct.conf")
     dropped = frozenset(
@@ -91,7 +95,7 @@ def plan_of(
         for path in sorted(path for path in backed_up if f"{path}/".startswith(f"{top}/")):
             warnings.append(f"{key}: the backup's files in {path} are not restored, as this is no new volume")
             backed_up.remove(path)
-    for volume in _kept_volumes(present, config, backed_up) if present else ():
+    for volume in _kept_volumes(present, config, backed_up, newer) if present else ():
         warnings.append(
             f"the backup lacks the present data of '{volume}', so it stays as {config.free_unused}"
         )
@@ -136,9 +140,13 @@ def _without_mac(card: str) -> str:
     return ",".join(part for part in card.split(",") if part.partition("=")[0].strip() != "hwaddr")
 
 
-def _kept_volumes(present: ContainerConfig, new: ContainerConfig, backed_up: set[str]) -> list[VolumeId]:
+def _kept_volumes(
+    present: ContainerConfig, new: ContainerConfig, backed_up: set[str], newer: Collection[str]
+) -> list[VolumeId]:
     """Returns the overwritten container's volumes that are the last copy of their files, and not in use."""
-    covered = [mount for key, mount in present.mounts.items() if key not in present.left_out_of_backups]
+    covered = [
+        mount for key, mount in present.mounts.items() if key not in (*present.left_out_of_backups, *newer)
+    ]
     replaced = {mount.volume for mount in covered if mount.path in {"/", *backed_up}}
     attached = {mount.volume for mount in new.mounts.values()}
     return [volume for volume in own_volumes(present) if volume not in replaced | attached]

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.keep import rules
@@ -21,8 +20,6 @@ from kvorum.operations.snapshots.disks import contents_of
 from kvorum.operations.snapshots.snapshots import Snapshots
 
 NOTES_BYTES = 8 << 10
-MAX_SNAPSHOTS, MAX_LINES = 500, 12_000
-"""Only an administrator may add a snapshot to a larger file, because reading that holds up other requests."""
 
 
 def rows(ctx: Context, vmid: int) -> list[tree.Row]:
@@ -32,21 +29,15 @@ def rows(ctx: Context, vmid: int) -> list[tree.Row]:
     return tree.rows(manager.registry.config(vmid), file.digest, manager.running(vmid) is not None)
 
 
-def is_full(ctx: Context, config: GuestConfig) -> bool:
-    """Returns whether a guest has as many snapshots as the caller may give it."""
-    is_large = len(tree.names_of(config)) >= MAX_SNAPSHOTS or len(config.document.lines) >= MAX_LINES
-    return is_large and not ctx.allowed("/", "Sys.Modify")
-
-
 def take(ctx: Context, vmid: int, name: str, description: str, *, with_memory: bool = False) -> Work:
     """Returns the task that takes a snapshot. Raises ``KvorumError``."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     config = snapshots.check_taking(vmid, name)
-    if is_full(ctx, config):
+    if undo.is_full(ctx, config):
         count, lines = len(tree.names_of(config)), len(config.document.lines)
         raise GuestError(
-            f"{config.label} has {count} snapshots in {lines} lines, and the limits are {MAX_SNAPSHOTS} and "
-            f"{MAX_LINES}; delete a snapshot first"
+            f"{config.label} has {count} snapshots in {lines} lines, and the limits are "
+            f"{undo.MAX_SNAPSHOTS} and {undo.MAX_LINES}; delete a snapshot first"
         )
 
     async def run(log: TaskLog) -> None:
@@ -75,6 +66,10 @@ class Extras:
     """Whether a running guest is shut down instead of stopped."""
     keeps_present: bool = False
     """Whether a snapshot keeps the present state for a day."""
+    saves_memory: bool = False
+    """Whether that snapshot has the running guest's memory."""
+    dropping: Sequence[str] = ()
+    """The volumes that only that snapshot keeps afterwards."""
     disks_only: bool = False
     deleting: Sequence[str] = ()
     """The result of ``Snapshots.in_the_way``."""
@@ -98,9 +93,9 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     manager.gate.ask_participants(
         Operation(Kind.ROLLBACK, vmid, Origin.USER, starts_from=name if starts else "")
     )
-    permit = rules.named(
-        [*contents_of(snapshot.disks), *(Thing.of_state(vmid, each) for each in extras.deleting)]
-    )
+    disks = tree.overwritten(config, name, disks_only=extras.disks_only)
+    written = {disk.file for disk in disks.values()}
+    permit = rules.named([*contents_of(disks), *(Thing.of_state(vmid, each) for each in extras.deleting)])
 
     async def run(log: TaskLog) -> None:
         # A plain rollback is one operation, so nothing can come between its steps.
@@ -118,12 +113,21 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
             log.warn(warning)
         async with (
             power.switched_off(manager, vmid, who, log, wanted=extras.shuts_down),
-            undo.keeping(ctx, vmid, log, wanted=extras.keeps_present),
+            undo.keeping(
+                ctx, vmid, log, wanted=extras.keeps_present, written=written, with_memory=extras.saves_memory
+            ),
         ):
             for newer in extras.deleting:
                 await snapshots.delete(vmid, newer, permit, who=who, log=log)
             await snapshots.roll_back(
-                vmid, name, permit, who=who, log=log, cards=filter.cards, disks_only=extras.disks_only
+                vmid,
+                name,
+                permit,
+                who=who,
+                log=log,
+                cards=filter.cards,
+                disks_only=extras.disks_only,
+                dropping=extras.dropping,
             )
 
     return Work(f"{config.type.tasks}rollback", str(vmid), run)

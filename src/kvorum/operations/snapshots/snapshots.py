@@ -28,8 +28,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
 from kvorum.core.task_lines import result
 from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.references import own_volumes
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.references import own_volumes, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshot_tree import Snapshot, Step
 from kvorum.guests.vm_config import VmConfig
@@ -53,6 +53,11 @@ from kvorum.storage import Storages
 from kvorum.vm.machine.devices import check_memory_can_be_saved
 
 
+def _covered(config: GuestConfig, name: str, extra: Mapping[str, str] | None) -> dict[str, Disk]:
+    """Returns the disks whose storages take a new snapshot."""
+    return tree.Snapshot(config.vmid, name, {**config.settings, **(extra or {})}, "").disks
+
+
 class Snapshots:
     """The snapshots of this node's guests. Callers must check the user's permissions."""
 
@@ -71,7 +76,7 @@ class Snapshots:
 
     # Taking
 
-    def check_taking(self, vmid: int, name: str) -> GuestConfig:
+    def check_taking(self, vmid: int, name: str, extra: Mapping[str, str] | None = None) -> GuestConfig:
         """Check that a snapshot with this name can be taken, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
@@ -81,7 +86,7 @@ class Snapshots:
         if config.template:
             raise GuestError(f"{config.label} is a template; templates have no snapshots")
         tree.check_name(config, name)
-        self._closed(vmid).check(tree.disks(config))
+        self._closed(vmid).check(_covered(config, name, extra))
         return config
 
     async def take(
@@ -106,8 +111,9 @@ class Snapshots:
             self._manager.gate.hold(Operation(Kind.SNAPSHOT, vmid, Origin.USER, f"snapshot '{name}'")),
             self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as operation,
         ):
-            config = self.check_taking(vmid, name)
-            await self._closed(vmid).check_name(tree.disks(config), name)
+            config = self.check_taking(vmid, name, extra)
+            wanted = _covered(config, name, extra)
+            await self._closed(vmid).check_name(wanted, name)
             # Replicas tell a snapshot from an earlier one of the same name by its time.
             taken_at = max(int(time.time()), self._deleted_at.pop((vmid, name), 0) + 1)
             locked = tree.begun(config, name, taken_at, description, extra)
@@ -119,28 +125,30 @@ class Snapshots:
                     f"{key} is not part of the snapshot: '{disk.file}' does not belong to {config.label}"
                 )
             if with_memory and guest is not None:
-                self._check_memory(self._registry.vm_config(vmid))
+                self.check_memory(self._registry.vm_config(vmid))
             if with_memory and guest is None:
                 log.line(f"{config.label} is not running, so the snapshot has no memory")
             await self._manager.starter.tracker.before_snapshot(vmid, name)
             try:
                 await self._registry.replace(config, locked, who=who)
                 if guest is None:
-                    await self._take_without_machine(config, name, log)
+                    await self._take_without_machine(vmid, wanted, name, log)
                     memory_settings: dict[str, str] = {}
                 elif with_memory:
                     assert isinstance(config, VmConfig)
-                    memory_settings = await self._take_with_memory(guest, config, name, operation, log)
+                    memory_settings = await self._take_with_memory(
+                        guest, config, wanted, name, operation, log
+                    )
                 else:
                     memory_settings = {}
-                    await self._take_running(guest, config, name, log)
+                    await self._take_running(guest, wanted, name, log)
                 await self._registry.replace(locked, tree.taken(locked, name, memory_settings), who=who)
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, log))
                 raise
             log.line(result(f"snapshot '{name}' of {config.label} is taken"))
 
-    def _check_memory(self, config: VmConfig) -> None:
+    def check_memory(self, config: VmConfig) -> None:
         """Raise ``GuestError`` if a snapshot with memory would have to leave out a device or a disk.
 
         A rollback would not reset that disk, so its content would no longer match the saved memory.
@@ -153,14 +161,17 @@ class Snapshots:
                 "memory out"
             )
 
-    async def _take_without_machine(self, config: GuestConfig, name: str, log: TaskLog) -> None:
+    async def _take_without_machine(
+        self, vmid: int, wanted: Mapping[str, Disk], name: str, log: TaskLog
+    ) -> None:
         """Take a snapshot of a stopped guest's disks, or of a running container's frozen volumes."""
-        disks, attachment = await self._disks(config.vmid), attachment_of(self._manager, config.vmid)
-        wanted = tree.disks(config)
+        disks, attachment = await self._disks(vmid), attachment_of(self._manager, vmid)
         async with freezing.frozen(attachment, log, wanted) if attachment else contextlib.nullcontext():
             await disks.take(wanted, name)
 
-    async def _take_running(self, guest: RunningGuest, config: GuestConfig, name: str, log: TaskLog) -> None:
+    async def _take_running(
+        self, guest: RunningGuest, wanted: Mapping[str, Disk], name: str, log: TaskLog
+    ) -> None:
         """Take a snapshot of a running guest's disks, but not of its memory.
 
         The guest agent freezes the file systems if it can.
@@ -168,12 +179,18 @@ class Snapshots:
         disks = Disks(self._storages, guest.vmid, guest)
         async with Quiesce(self._manager, guest, log) as quiesce:
             await quiesce.freeze()
-            if disks.needs_quiesce(tree.disks(config)):
+            if disks.needs_quiesce(wanted):
                 await quiesce.pause()
-            await disks.take(tree.disks(config), name)
+            await disks.take(wanted, name)
 
     async def _take_with_memory(
-        self, guest: RunningGuest, config: VmConfig, name: str, operation: VolumeOperation, log: TaskLog
+        self,
+        guest: RunningGuest,
+        config: VmConfig,
+        wanted: Mapping[str, Disk],
+        name: str,
+        operation: VolumeOperation,
+        log: TaskLog,
     ) -> dict[str, str]:
         """Take a snapshot of a running guest's disks and memory. Returns the settings for the saved memory.
 
@@ -192,7 +209,7 @@ class Snapshots:
             ):
                 await saver.save_until_paused(path)
                 paused_at = time.monotonic()
-                await disks.take(tree.disks(config), name)
+                await disks.take(wanted, name)
                 await saver.finish()
             log.line(
                 f"memory saved in {time.monotonic() - started_at:.1f} s; the VM was paused for "
@@ -233,6 +250,8 @@ class Snapshots:
             )
         tree.rolled_back(config, name, str(uuid.uuid4()))
         await self._closed(vmid).check_rollback(snapshot.disks, name, deleting)
+        for volume in filter(None, (disk.volume for disk in snapshot.whole_disks.values())):
+            await self._storages.of(volume).size(volume)
         if snapshot.memory is not None and not snapshot.has_foreign_memory:
             await self._storages.of(snapshot.memory).size(snapshot.memory)
         return config, snapshot
@@ -247,12 +266,14 @@ class Snapshots:
         log: TaskLog,
         cards: Mapping[str, str] | None = None,
         disks_only: bool = False,
+        dropping: Collection[str] = (),
     ) -> None:
         """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
 
         The guest resumes only if the snapshot has saved memory and includes all of the guest's disks.
         ``cards`` replace those in the snapshot itself, so that they also count after a crash. With
         ``disks_only``, the guest keeps its settings. ``permit`` must cover the content of each changed disk.
+        The volumes ``dropping`` don't become unused disks if another snapshot has them.
 
         Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
         step fails, the node retries until the rollback is complete.
@@ -276,6 +297,9 @@ class Snapshots:
                     "the node tries again every minute"
                 )
             log.line(result(f"{config.label} is rolled back to '{name}'"))
+            kept = {ref.disk.file for ref in volume_references(after) if ref.snapshot}.intersection(dropping)
+            if stray := frozenset(key for key, disk in after.unused.items() if disk.file in kept):
+                await self._registry.replace(after, after.edit({}, stray), who=who)
             if snapshot.memory is not None and snapshot.resumes_guest:
                 await self._resume_from_memory(self._registry.vm_config(vmid), snapshot, snapshot.memory, log)
             if snapshot.has_foreign_memory:
@@ -307,7 +331,11 @@ class Snapshots:
         async with self._manager.starter.tracker.rolling_back(vmid, f"{SNAPSHOT}.{snapshot.name}", volumes):
             await self._closed(vmid).roll_back(disks, snapshot.name, rules.recorded(contents_of(disks)), log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
+        if snapshot.whole_disks:  # the guest is about to change these, so the snapshot is no more
+            after = tree.unlocked(tree.marked(after, snapshot.name, Step.DELETE))
         await self._registry.replace(config, after, who="root@pam", rewritten=volumes.values())
+        if snapshot.whole_disks:
+            await self._delete(after, tree.snapshot(after, snapshot.name), log)
 
     async def _resume_from_memory(
         self, config: VmConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog

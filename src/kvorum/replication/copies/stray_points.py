@@ -89,7 +89,6 @@ class StrayPoints:
     async def sweep(self) -> None:
         """Remove the expired points of the replicas that no job updates, and tell runs of the others."""
         replicas, holds = await asyncio.to_thread(self._replicas.all), self._receiver.holds
-        holds.keep_only({state for each in replicas for state in core.states(each)})
         replicas = [each for each in replicas if any(point.job for point in each.points)]
         self._has_strays = bool(replicas)
         given_up = NOTHING
@@ -125,7 +124,7 @@ class StrayPoints:
         for id, points in by_job.items():
             retained |= await self._retained(jobs(self._store).get(id), points)
         promises = core.promises(replica, retained, ())
-        return keeping.expired(promises, self._receiver.holds.of(replica), now=time.time())
+        return keeping.expired(promises, await self._receiver.holds.of(replica), now=time.time())
 
     async def _retained(self, job: Job | None, points: Sequence[Point]) -> set[str]:
         """Returns the ids of the points that their job still keeps."""

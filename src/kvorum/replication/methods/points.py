@@ -15,24 +15,20 @@ from kvorum.interface import (
     LoggedIn,
     NodeName,
     Parameters,
-    Peers,
     TaskLog,
     Where,
     Work,
     method,
 )
-from kvorum.keep import rules
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.rights import Request, check_rights
-from kvorum.operations.snapshots.disks import contents_of
 from kvorum.replication.methods.job_list import JobId, job_row
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender
 
-LIST_S = 30.0
 _ID = r"^[0-9a-f]{16}$"
 
 
@@ -61,30 +57,23 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     if p.shutdown or p.start:
         ctx.require(f"/vms/{job.vmid}", "VM.PowerMgmt")
     rollback, manager = ctx.service(Rollback), ctx.service(GuestManager)
-    config = rollback.check(job.vmid, may_run=p.shutdown)
-    permit = rules.named(contents_of(config.disks))
+    rollback.check(job.vmid, may_run=p.shutdown)
     with contextlib.ExitStack() as stack:
         stack.enter_context(ctx.service(Sender).keeping(job, p.point))
-        if p.point not in await _point_ids(ctx, job):
+        if (match := await rollback.match(job, p.point)) is None:
             timeline = manager.registry.timeline(job.vmid)
             raise ParameterError({"point": f"replica '{p.point}' does not exist; see '{timeline}'"})
         kept = stack.pop_all()
 
     async def work(log: TaskLog) -> None:
         with kept:
+            await rollback.want(job, p.point)
             async with power.switched_off(manager, job.vmid, who, log, wanted=p.shutdown):
-                await rollback.run(job, p.point, permit, saves=p.keep, who=who, log=log)
+                await rollback.run(job, p.point, match.permit, saves=p.keep, who=who, log=log)
         if p.start:
             await power.start(manager, job.vmid, who, log)
 
     return Work("replicarollback", str(job.vmid), work)
-
-
-async def _point_ids(ctx: Context, job: Job) -> set[str]:
-    """Returns the ids of the restore points that a job's target keeps."""
-    path = f"/kvorum/nodes/{job.target}/replica/{job.id}/points"
-    rows = await ctx.service(Peers).call(job.target, "POST", path, timeout=LIST_S)
-    return {row["point"] for row in rows} if isinstance(rows, list) else set()
 
 
 def _job(ctx: Context, id: str) -> Job:

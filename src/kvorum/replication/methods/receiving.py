@@ -88,6 +88,8 @@ class PointRow(TypedDict):
     time: int
     size: int
     disks: str
+    ids: dict[str, str]
+    """The id of each original disk, by key."""
     until: NotRequired[int]
     """For a point that undoes going back: when it expires."""
     job: NotRequired[str]
@@ -164,7 +166,13 @@ def point_rows(replica: Replica | None) -> list[PointRow]:
     sizes, rows = space(replica), list[PointRow]()
     for point in reversed(replica.points):
         rows.append(
-            PointRow(point=point.id, time=int(point.at), size=sizes[point.id], disks=" ".join(point.disks))
+            PointRow(
+                point=point.id,
+                time=int(point.at),
+                size=sizes[point.id],
+                disks=" ".join(point.disks),
+                ids=dict(point.ids),
+            )
         )
         if point.until:
             rows[-1]["until"] = int(point.until)

@@ -82,6 +82,9 @@ def sendable(config: GuestConfig, shared: Collection[str]) -> frozenset[str]:
     lost = {
         name for volume, labels in labels_of(config, shared).items() if volume not in sent for name in labels
     }
+    for name, snapshot in _complete(config).items():
+        whole = (disk.volume for disk in snapshot.whole_disks.values() if disk.file not in keys.values())
+        lost |= {name for volume in whole if volume is not None and volume.storage not in shared}
     return frozenset(_complete(config).keys() - lost)
 
 
@@ -144,11 +147,12 @@ def holding(config: GuestConfig, shared: Collection[str], replica: Replica) -> H
         own = [disks[attached[volume]]] if volume in attached else []
         volumes[volume] = best_volume(replica, labels, [*own, *candidates])
         names -= missing(replica, volumes[volume], labels)
-    # A read-only disk has no snapshots, so a snapshot uses its present copy.
-    read_only = {}
+    # A snapshot uses the present copy of a disk that has no snapshots, such as a read-only one.
+    read_only, whole = {}, {name: each.whole_disks for name, each in _complete(config).items()}
     for ref in volume_references(config):
         is_local = ref.is_owned and ref.volume.storage not in shared
-        is_read_only = tree.is_never_written(ref.key, ref.disk)
+        is_read_only = tree.is_never_written(ref.key, ref.disk) or ref.key in whole.get(ref.snapshot, ())
+        is_read_only &= ref.snapshot not in by_volume.get(ref.disk.file, ())
         if ref.snapshot and is_local and is_read_only and not is_cloudinit(ref.disk):
             if ref.disk.file in attached:
                 read_only[ref.disk.file] = disks[attached[ref.disk.file]]

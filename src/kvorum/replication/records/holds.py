@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
-from kvorum.core import clock
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.keep.permit import NOTHING, Permit, Thing
 from kvorum.keep.replicas import UNDO_S, Holds
 from kvorum.replication.records.replica import Replica
@@ -20,22 +18,14 @@ def of_cluster(store: Store) -> Holds:
 class ReplicaHolds:
     """Remembers for each guest what dates can't tell."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, ages: Stopwatches) -> None:
         self._store = store
-        self._deadlines: dict[Thing, float] = {}
-        """When the day of each undo point ends, on the monotonic clock."""
+        self._ages = ages
         self.given_up: Permit = NOTHING
         """The stray points that their jobs no longer keep. The next run of their replica drops them."""
 
-    def of(self, replica: Replica) -> Holds:
+    async def of(self, replica: Replica) -> Holds:
         """Returns the holds of a replica's points."""
-        now, young = clock.now(), []
-        for point in (each for each in replica.points if each.until):
-            state, left_s = Thing.of_state(replica.vmid, point.snapshot), point.until - time.time()
-            if now < self._deadlines.setdefault(state, now + min(left_s, UNDO_S)):
-                young.append(state)
+        ages = await self._ages.read(replica.job, (each.snapshot for each in replica.points if each.until))
+        young = [Thing.of_state(replica.vmid, name) for name, age_s in ages.items() if age_s < UNDO_S]
         return of_cluster(self._store)._replace(young=young)
-
-    def keep_only(self, states: set[Thing]) -> None:
-        """Forget the points that have gone."""
-        self._deadlines = {state: end for state, end in self._deadlines.items() if state in states}

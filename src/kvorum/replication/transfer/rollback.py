@@ -11,24 +11,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Collection, Mapping
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 
 from kvorum.blocks import storage_daemon
 from kvorum.blocks.block_set import BlockSet
-from kvorum.core import durable
+from kvorum.core import clock, durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.core.task_lines import result
+from kvorum.guests import disk_ids, replaced_disks
 from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.interface import TaskLog
+from kvorum.keep import going_back
+from kvorum.keep.going_back import Match
 from kvorum.keep.permit import Permit, Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, PointDisk
@@ -38,11 +42,26 @@ from kvorum.qemu.transport.serving import Endpoint
 from kvorum.replication.records import contents, failover
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.replica import ROLLBACK_LOCK
+from kvorum.replication.transfer.comparison import blocks_of
 from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.errors import NoSpace
+from kvorum.storage.roles.snapshots import Snapshots
+from kvorum.storage.space import Need
+
+_WANTED = ".wanted"
+"""Ends the name of a file that has the restore point to which a job's guest is going back."""
+
+
+class _Listed(msgspec.Struct, frozen=True):
+    """What this module reads of the target's list of restore points."""
+
+    point: str
+    time: int
+    disks: str
+    ids: Mapping[str, str] = {}
 
 
 class Rollback:
@@ -58,6 +77,11 @@ class Rollback:
         A marker exists from the start of a rollback until the guest's current disks are saved as a restore
         point.
         """
+        for path in folder.glob(f"*{_WANTED}"):  # before the first run, which might displace the point
+            with contextlib.suppress(OSError, ValueError):
+                self._hold(path.name.removesuffix(_WANTED), path.read_text())
+                if abs(time.time() - path.stat().st_mtime) > tree.UNDO_S:
+                    path.unlink()
         self.finisher = Finisher(
             "rollbacks to replicas",
             self._unlock_unchanged,
@@ -86,6 +110,47 @@ class Rollback:
             ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)
         return config
 
+    async def match(self, job: Job, id: str) -> Match | None:
+        """Returns which disks a rollback overwrites, or ``None`` if the target lacks the restore point.
+
+        Raises ``KvorumError``.
+        """
+        rows = msgspec.convert(await self._sender.call(job, "points") or [], list[_Listed])
+        if (point := next((row for row in rows if row.point == id), None)) is None:
+            return None
+        store, config = self._manager.store, self._manager.registry.config(job.vmid)
+        ids = disk_ids.read(store, job.vmid) or {}
+        present = {
+            key: going_back.Disk(disk.file, disk_ids.of(ids, disk.file).id, not disk.flag("ro", False))
+            for key, disk in replicated(config, self._storages).items()
+        }
+        match = going_back.match(
+            {key: point.ids.get(key, "") for key in point.disks.split()},
+            present,
+            known={each.id for each in ids.values() if each.id},
+            replaced=replaced_disks.since_replica(store, job.vmid, point.time, point.ids),
+        )
+        if not match.targets:
+            raise ReplicationError(
+                f"{config.label} has none of the disks of this replica attached, or only read-only ones; "
+                f"clone the replica instead: {config.type.timeline(job.vmid)} --clone {id}"
+            )
+        return match
+
+    async def want(self, job: Job, id: str) -> None:
+        """Keep a restore point for a day, also after a crash, unless a rollback succeeds. "" ends that."""
+        self._hold(job.id, id)
+        path = self._folder / f"{job.id}{_WANTED}"
+        with contextlib.suppress(OSError):  # the rollback's marker reports a broken disk
+            await (
+                durable.in_thread(durable.write, path, id.encode())
+                if id
+                else durable.in_thread(durable.remove, path)
+            )
+
+    def _hold(self, job: str, id: str) -> None:
+        self._sender.wanted[job] = (id, clock.now() + tree.UNDO_S)
+
     def _has_own_lock(self, config: GuestConfig) -> bool:
         """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""
         if config.lock != ROLLBACK_LOCK:
@@ -110,6 +175,7 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, permit, saves, log)
+        await self.want(job, "")
         done = f"the disks of {config.label} are rolled back to replica {id}"
         log.line(result(f"{done}; to undo that, go back to {saved}" if saved else done))
         # Replicate at once, so that a failover would use the restored disks.
@@ -137,7 +203,7 @@ class Rollback:
         try:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
-            saved = ""
+            saved, targets = "", await self._targets(job, id, config, log)
             if saves and maybe_modified:
                 saved = str(await self._sender.call(job, "newest") or "")
             elif saves:
@@ -147,29 +213,37 @@ class Rollback:
                 await self._set_unsaved_marker(vmid, unsaved=False)
             async with self._manager.gate.hold(operation):
                 # The target may return its volumes to the point. So after a failure, nothing is known.
-                volumes = {key: disk.file for key, disk in replicated(config, self._storages).items()}
+                # A disk that stays has other content than its copy in the point, so it gets no suspects.
+                volumes = {
+                    key if targets.get(key) == key else f"{key}.other": disk.file
+                    for key, disk in replicated(config, self._storages).items()
+                }
                 async with (
                     self._manager.starter.tracker.rolling_back(
                         vmid, f"{bitmap_prefix(job.id)}.{id}", volumes
                     ) as suspects,
                     self._open_point_disks(job, id) as remote,
-                    self._open_guest_disks(config, remote, permit, log) as local,
+                    self._open_guest_disks(config, targets, permit) as local,
                 ):
+                    known = {key: blocks for key, blocks in suspects.items() if targets.get(key) == key}
                     extents = {
-                        key: await self._differing_ranges(job, local[key], remote[key], suspects.get(key))
+                        key: await self._differing_ranges(job, local[key], remote[key], known.get(key))
                         for key in local
                     }
+                    needs = [
+                        await self._need(config.disks[targets[key]], local[key], remote[key], extents[key])
+                        for key in local
+                    ]
                     size = sum(extent.length for ranges in extents.values() for extent in ranges)
                     log.line(f"receiving {size / MIB:.1f} MiB of differences")
-                    maybe_modified = True
-                    for disk in local.values():
-                        await asyncio.to_thread(_clear_end, disk, remote[disk.key])
-                    target = next(iter(local.values())).socket
-                    await copy(
-                        {key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s)
-                    )
+                    async with self._storages.space.reserve([*filter(None, needs)]) as room:
+                        maybe_modified = True
+                        await room.guard(_overwrite(job, local, remote, extents))
                 changes = contents.new_vmgenid_setting(config)
-                current, restored = registry.config(vmid), [config.disks[key].file for key in extents]
+                current, restored = (
+                    registry.config(vmid),
+                    [config.disks[key].file for key in targets.values()],
+                )
                 after = current.edit(changes, frozenset({"lock"}))
                 await registry.replace(current, after, who=who, rewritten=restored)
         except BaseException as error:
@@ -182,6 +256,32 @@ class Rollback:
                 ) from error
             raise
         return saved
+
+    async def _targets(self, job: Job, id: str, config: GuestConfig, log: TaskLog) -> Mapping[str, str]:
+        """Returns ``Match.targets``, and warns about the other disks. Raises ``KvorumError``."""
+        if (match := await self.match(job, id)) is None:
+            raise ReplicationError(f"replica '{id}' does not exist; see '{config.type.timeline(job.vmid)}'")
+        for key in match.gone:
+            log.warn(f"the replica's {key} is omitted, because the {config.type.noun} has detached that disk")
+        for key in match.unchanged:
+            is_read_only = config.disks[key].flag("ro", False)
+            reason = "it is read-only (ro=1)" if is_read_only else "the replica has no such disk"
+            log.warn(f"{key} is omitted, because {reason}")
+        return match.targets
+
+    async def _need(
+        self, disk: Disk, local: PointDisk, remote: PointDisk, extents: Sequence[Extent]
+    ) -> Need | None:
+        """Returns the space that a disk takes anew when these ranges are written."""
+        assert disk.volume is not None
+        kind = self._storages.of(disk.volume)
+        if not kind.is_sparse or not extents:
+            return None
+        new = blocks_of(extents) & await asyncio.to_thread(_data_blocks, remote)
+        can_share = kind.capabilities.snapshots_of(kind.format(disk.volume)) is not None
+        if not (can_share and await Snapshots.of(kind).snapshots(disk.volume)):
+            new -= await asyncio.to_thread(_data_blocks, local)  # they are overwritten in place
+        return Need(kind.id, new.size_bytes, replaces=True) if new else None
 
     async def _save(self, job: Job, id: str, log: TaskLog) -> str:
         """Make a restore point of the guest's disks, and return its id. The restore point ``id`` stays."""
@@ -269,27 +369,13 @@ class Rollback:
 
     @contextlib.asynccontextmanager
     async def _open_guest_disks(
-        self, config: GuestConfig, keys: Collection[str], permit: Permit, log: TaskLog
+        self, config: GuestConfig, targets: Mapping[str, str], permit: Permit
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
-        """Open the guest's own disks for writing, and yield them by key.
-
-        Opens only disks that are replicated, writable, and listed in ``keys``.
-        """
-        disks, nodes = replicated(config, self._storages), {}
-        for key in sorted(disks.keys() ^ keys):
-            side = f"the {config.type.noun}" if key in keys else "the replica"
-            log.warn(f"{key} is omitted, because {side} has no such disk")
-        for key in sorted(disks.keys() & keys):
-            if disks[key].flag("ro", False):
-                log.warn(f"{key} is omitted, because it is read-only (ro=1)")
-                del disks[key]
-        if not disks.keys() & keys:
-            raise ReplicationError(
-                f"{config.label} has none of the disks of this replica, or only read-only ones"
-            )
+        """Open the guest's own disks for writing, and yield them by their keys in the replica."""
+        nodes = {}
         async with contextlib.AsyncExitStack() as stack:
-            for key in disks.keys() & keys:
-                volume = disks[key].volume
+            for key, present in targets.items():
+                volume = config.disks[present].volume
                 assert volume is not None
                 permit.check(Thing.of_content(volume))
                 target = await stack.enter_async_context(self._storages.volumes.open(volume, "a rollback"))
@@ -316,6 +402,24 @@ class Rollback:
                 f"'{command} resize {job.vmid} {local.key} {render_size(point_size)}'"
             )
         return await self._sender.differences(job, local, point_size, suspects)
+
+
+async def _overwrite(
+    job: Job,
+    local: Mapping[str, PointDisk],
+    remote: Mapping[str, PointDisk],
+    extents: Mapping[str, Sequence[Extent]],
+) -> None:
+    for disk in local.values():
+        await asyncio.to_thread(_clear_end, disk, remote[disk.key])
+    target = next(iter(local.values())).socket
+    await copy({key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s))
+
+
+def _data_blocks(disk: PointDisk) -> BlockSet:
+    """Returns the blocks of a disk that are no holes. This call blocks."""
+    with disk.open() as source:
+        return blocks_of(extent for extent in source.extents() if extent.data)
 
 
 def _clear_end(disk: PointDisk, point_disk: PointDisk) -> None:

@@ -16,7 +16,7 @@ import msgspec
 
 from kvorum.blocks.block_set import BlockSet
 from kvorum.blocks.copier import own_thread
-from kvorum.core import reconciler
+from kvorum.core import clock, reconciler
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
@@ -122,6 +122,8 @@ class Sender:
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
         self._numbering = Numbering(manager.store)
         self._kept: dict[str, str] = {}
+        self.wanted: dict[str, tuple[str, float]] = {}
+        """The restore point to which a guest has failed to go back, and until when runs keep it, by job."""
         self._admitted: list[int] = []
         """The guest of each run that the lock of a rollback no longer stops."""
         self._run_ended = reconciler.Signal()
@@ -231,7 +233,7 @@ class Sender:
                     total = await self._transfer_in_sync(job, point, sizes, begin, base, log, in_sync)
                 text = point.config.document.render()
                 keep: dict[str, object] = {"extra": True} if extra else {}
-                keep["beside"] = keep_point or self._kept.get(job.id, "")
+                keep["beside"] = keep_point or self._held(job)
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
@@ -244,6 +246,11 @@ class Sender:
         log.line(detail(f"the replica of {time.strftime('%F %T', time.localtime(point.at))} is complete"))
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
+
+    def _held(self, job: Job) -> str:
+        """Returns the restore point to which the job's guest is going back, or ""."""
+        wanted, until = self.wanted.get(job.id, ("", 0.0))
+        return self._kept.get(job.id) or (wanted if clock.now() < until else "")
 
     def _check_same_disks(self, config: GuestConfig, disks: Mapping[str, object]) -> None:
         """A run may have waited for a hot-plug. A session that follows it would lack the new disk."""

@@ -125,6 +125,7 @@ class Receiver:
         replicas: Replicas,
         renames: Renames,
         sessions: SessionHost,
+        holds: ReplicaHolds,
         folder: Path,
         *,
         is_busy: Callable[[int], bool],
@@ -132,7 +133,7 @@ class Receiver:
         after_run: Callable[[Request], Awaitable[None]],
     ) -> None:
         self.replicas = replicas
-        self.holds = ReplicaHolds(store)
+        self.holds = holds
         self.renames = renames
         self.names = DiskNames(storages, replicas, renames, sessions.renaming)
         self.sessions = sessions
@@ -575,7 +576,7 @@ class Receiver:
                     await self._in_use(job),
                     defers=defers,
                     is_short=short,
-                    holds=self.holds.of(before),
+                    holds=await self.holds.of(before),
                     given_up=self.holds.given_up,
                 )
         except BaseException:
@@ -604,7 +605,7 @@ class Receiver:
             if not await self.is_intact(job):
                 return False
             replica, disks = await self.replica(job), {disk.key: disk for disk in request.disks}
-            after = renewed(replica, point, at, config, keep, self.holds.of(replica))
+            after = renewed(replica, point, at, config, keep, await self.holds.of(replica))
             if after is None or request.run != point or primary.is_unique(self._store, replica):
                 return False
             return await self.replicas.renew(after, disks, request.snapshots)

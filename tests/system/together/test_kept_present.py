@@ -1,0 +1,317 @@
+"""Tests that going back and restoring keep the present state whole, and for a day that has really passed."""
+
+import time
+from types import SimpleNamespace
+
+import plain_containers
+import pytest
+from guest_copies import LOCAL, OFF, power
+from plain_containers import cluster, needs_mounts, plain_runner, root_of  # noqa: F401
+from replica_bytes import MIB, start, write
+from small_storage import Target
+from three_nodes import TaskFailed
+from way_back import after_hours, back_up, codes, entries, go_back, plan, snapshot, undo, volumes
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests import snapshot_tree as tree
+from kvorum.lifecycle import power as lifecycle
+from kvorum.operations.snapshots.disks import Disks
+from kvorum.replication.transfer.rollback import Rollback
+from kvorum.replication.transfer.source import Sender
+
+# ruff: noqa: F811
+RAW = "local:0.001,format=raw"
+DAY_S = 24 * 3600
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch):
+    """These VMs have no system that would react to the power button."""
+    monkeypatch.setattr(lifecycle, "SWITCH_OFF_S", 0.0)
+
+
+async def configure(nodes, **settings):
+    await nodes.run("POST", f"{nodes.vm(100)}/config", settings)
+
+
+async def restore(nodes, backup):
+    (entry,) = await entries(nodes, id=backup)
+    request = {"vmid": 100, "archive": entry["places"][0]["volid"], "force": 1, "shutdown": 1, "start": 1}
+    return await nodes.run("POST", f"/nodes/{nodes.node_of(100)}/qemu", request)
+
+
+def files(nodes):
+    return {key: disk.file for key, disk in nodes.config(100).disks.items()}
+
+
+async def kept_states(nodes):
+    return [each["id"] for each in await entries(nodes) if "expires" in each]
+
+
+@pytest.mark.parametrize("change", ["read-only", "detached"])
+async def test_going_back_keeps_every_volume_that_it_writes(three_nodes, change):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await nodes.write(100, 1, "scsi1")
+    await snapshot(nodes, "one")
+    await nodes.write(100, 2, "scsi1")
+    await power(nodes, "stop")
+    volume = files(nodes)["scsi1"]
+    await configure(nodes, **({"delete": "scsi1"} if change == "detached" else {"scsi1": f"{volume},ro=1"}))
+    before = nodes.config(100).disks
+    assert not (await plan(nodes, "one"))["loses"]
+    _, task = await go_back(nodes, "one", start=1)
+    assert nodes.read(100, "scsi1") == 1
+    await nodes.replicate(100, "n2")
+    await nodes["n1"].kill()
+    await go_back(nodes, (await entries(nodes, kind="restore-point"))[0]["id"], **OFF)
+    await power(nodes, "stop")
+    volume = files(nodes)["scsi1"]
+    await undo(nodes, task)
+    assert {key: disk.flag("ro") for key, disk in nodes.config(100).disks.items()} == {
+        key: disk.flag("ro") for key, disk in before.items()
+    }
+    await configure(nodes, scsi1=volume)
+    assert nodes.read(100, "scsi1") == 2
+
+
+@pytest.mark.parametrize("disk", [LOCAL, RAW])
+async def test_a_forced_restore_can_be_undone_and_leaves_no_stray_disk(three_nodes, disk):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=disk, start=1)
+    await nodes.write(100, 1)
+    backup = await back_up(nodes)
+    await nodes.write(100, 2)
+    task = await restore(nodes, backup)
+    assert (nodes.read(100), nodes.config(100).unused) == (1, {})
+    (kept,) = await kept_states(nodes)
+    await nodes.run("POST", f"{nodes.vm(100)}/clone", {"newid": 101, "snapname": kept, "full": 1})
+    assert nodes.read(101) == 2 and "snapdisks" not in nodes.config(101).document.render()
+    await nodes.replicate(100, "n3")
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n2", "online": 1, "with-local-disks": 1})
+    await nodes.write(100, 3)
+    _, second = await undo(nodes, task)
+    assert (nodes.read(100), nodes.config(100).unused) == (2, {})
+    assert (kept in await kept_states(nodes)) == (disk == LOCAL), "a raw disk no longer has that state"
+    await undo(nodes, second)
+    assert nodes.read(100) == 3
+    await nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await after_hours(nodes, 25)
+    assert await volumes(nodes) == {*files(nodes).values()} and not await kept_states(nodes)
+
+
+async def test_a_forced_restore_keeps_the_snapshots_and_a_newer_disk_under_an_old_key(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
+    backup = await back_up(nodes)
+    await nodes.call("PUT", f"{nodes.vm(100)}/unlink", {"idlist": "scsi1", "force": 1})
+    await snapshot(nodes, "mine")
+    await configure(nodes, scsi1=LOCAL)
+    newer = files(nodes)["scsi1"]
+    assert "detached" in codes((await plan(nodes, backup))["effects"])
+    task = await restore(nodes, backup)
+    assert [disk.file for disk in nodes.config(100).unused.values()] == [newer]
+    await undo(nodes, task)
+    await restore(nodes, backup)
+    await after_hours(nodes, 25)
+    assert newer in await volumes(nodes) and tree.names_of(nodes.config(100)) == ["mine"]
+
+
+async def test_a_forced_restore_needs_no_snapshot_of_a_broken_disk(three_nodes):
+    async def fail(self, disks, name):
+        if disks:
+            raise KvorumError("the image is corrupt")
+
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    backup = await back_up(nodes)
+    await nodes.write(100, 2)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Disks, "take", fail)
+        task = await restore(nodes, backup)
+    await undo(nodes, task)
+    assert nodes.read(100) == 2
+
+
+@needs_mounts
+async def test_a_forced_restore_of_a_container_with_a_raw_volume_can_be_undone(cluster):
+    await plain_containers.create(cluster, start=1)
+    (entry,) = await entries(cluster, 200, id=await back_up(cluster, 200))
+    (root_of(cluster, "n1") / "note").write_text("later")
+    request = {"vmid": 200, "ostemplate": entry["places"][0]["volid"], "restore": 1, "force": 1}
+    task = await cluster.run("POST", "/nodes/n1/lxc", {**request, "shutdown": 1, "start": 1})
+    assert not (root_of(cluster, "n1") / "note").exists()
+    await undo(cluster, task, 200)
+    assert (root_of(cluster, "n1") / "note").read_text() == "later"
+    await after_hours(cluster, 25, 200)
+    assert len(await volumes(cluster, 200)) == 1
+
+
+async def test_no_undo_is_promised_to_a_user_who_cannot_use_it(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    backup = await back_up(nodes)
+    privileges = "VM.Audit,VM.Backup,Datastore.AllocateSpace"
+    await nodes.call("POST", "/access/roles", {"roleid": "Restorer", "privs": privileges})
+    await nodes.call("POST", "/access/users", {"userid": "anna@pve"})
+    await nodes.call("PUT", "/access/acl", {"path": "/", "users": "anna@pve", "roles": "Restorer"})
+    path = "/kvorum/guests/100/go-back"
+    made = await nodes.call("GET", path, {"state": backup}, user="anna@pve")
+    task = await nodes.run("POST", path, {"state": backup}, user="anna@pve")
+    assert codes(made["effects"])[0] == "kept-for-others" and "an administrator can undo" in task.log
+    assert await kept_states(nodes)
+
+
+async def test_the_state_before_a_snapshot_with_memory_is_kept_whole(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0="shared:0.01,format=qcow2", start=1)
+    await snapshot(nodes, "live", vmstate=1)
+    text, task = await go_back(nodes, "live")
+    assert "shut down first" in text and "shutting VM 100 down" in task.log and nodes.runs_on(100)
+    await nodes.manage(100)
+    await go_back(nodes, "live")
+    assert (await entries(nodes))[0]["memory"], "HA would not start a guest that it has shut down"
+
+
+async def test_a_wrong_clock_expires_no_kept_snapshot_and_one_gives_way_for_space(three_nodes):
+    nodes, real = three_nodes, time.time
+    await nodes.create(100, scsi0=LOCAL)
+    backup = await back_up(nodes)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(tree, "UNDO_S", -DAY_S)  # as with a clock that is two days behind
+        await go_back(nodes, backup)
+    (entry,) = await entries(nodes, kind="snapshot")
+    await after_hours(nodes, 23)
+    assert entry["expires"] < real() and await kept_states(nodes)
+    Target(nodes, room_mib=8, node="n1")
+    await after_hours(nodes, 1)
+    assert not await kept_states(nodes) and len(await volumes(nodes)) == 1
+
+
+async def test_the_disks_of_an_earlier_restore_give_way_for_the_next(three_nodes):
+    nodes = three_nodes
+    await start(nodes, size_mib=32)
+    await write(nodes, 1, 0, 20)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "compress": "0"})
+    (backup,) = (each["id"] for each in await entries(nodes))
+    Target(nodes, room_mib=58, node="n1")
+    await restore(nodes, backup)
+    (first,) = await kept_states(nodes)
+    task = await restore(nodes, backup)
+    assert f"'{first}' gives way" in task.log and len(await volumes(nodes)) == 2
+
+
+async def replicated(nodes, points=9):
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": points})
+    return (await entries(nodes))[0]["id"]
+
+
+@pytest.mark.parametrize("deleted", [0, 1])
+async def test_a_replica_overwrites_no_other_disk_under_its_key(three_nodes, deleted):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await nodes.write(100, 1)
+    await nodes.write(100, 1, "scsi1")
+    point = await replicated(nodes)
+    await power(nodes, "stop")
+    await nodes.call("PUT", f"{nodes.vm(100)}/unlink", {"idlist": "scsi1", "force": deleted})
+    await configure(nodes, scsi1=LOCAL)
+    await power(nodes, "start")
+    await nodes.write(100, 2)
+    await nodes.write(100, 2, "scsi1")
+    for _ in range(2):  # the first rollback ends the id of scsi0
+        text, _ = await go_back(nodes, point)
+        assert "replica's scsi1 does not come back" in text and "data of scsi1 stays" in text
+        assert (nodes.read(100), nodes.read(100, "scsi1")) == (1, 2)
+        await nodes.write(100, 3)
+    await nodes.run_replication(100)
+    await nodes["n1"].kill()
+    await go_back(nodes, (await entries(nodes))[0]["id"], **OFF)
+    assert (nodes.read(100), nodes.read(100, "scsi1")) == (3, 2)
+
+
+async def test_a_replica_follows_disks_that_have_swapped_their_keys(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await nodes.write(100, 1)
+    await nodes.write(100, 2, "scsi1")
+    point = await replicated(nodes)
+    await nodes.write(100, 3)
+    await power(nodes, "stop")
+    before = files(nodes)
+    ahead = SimpleNamespace(time=lambda: time.time() + DAY_S)
+    nodes.patch.setattr("kvorum.guests.replaced_disks.time", ahead)
+    await configure(nodes, delete="scsi0,scsi1")
+    await configure(nodes, scsi0=before["scsi1"], scsi1=before["scsi0"])
+    text, task = await go_back(nodes, point, start=1)
+    assert (nodes.read(100), nodes.read(100, "scsi1")) == (2, 1) and "another key" in text
+    await undo(nodes, task)
+    assert (nodes.read(100), nodes.read(100, "scsi1")) == (2, 3)
+
+
+async def test_a_replica_that_does_not_fit_changes_nothing(three_nodes):
+    nodes = three_nodes
+    await start(nodes, size_mib=32)
+    await write(nodes, 1, 0, 31)
+    point = await replicated(nodes)
+    monitor = nodes["n1"].service(lifecycle.GuestManager).require_running(100).monitor
+    await monitor.execute("human-monitor-command", {"command-line": 'qemu-io -d scsi0 "discard 0 32M"'})
+    await write(nodes, 2, 0)
+    small = Target(nodes, room_mib=18, node="n1")
+    with pytest.raises(TaskFailed, match="not enough space"):
+        await go_back(nodes, point)
+    assert (nodes.read(100), nodes.runs_on(100), small.used() < 4 * MIB) == (2, "n1", True)
+    await write(nodes, 3, 0, 31)
+    small.room = small.used() + 4 * MIB
+    await go_back(nodes, point)
+    assert nodes.read(100) == 1, "overwriting in place needs no space"
+
+
+async def test_the_replica_of_an_interrupted_way_back_stays(three_nodes):
+    async def cut(*_, **__):
+        raise KvorumError("the power is cut")
+
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    await nodes.write(100, 1)
+    point = await replicated(nodes, 1)
+    await nodes.write(100, 2)
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(TaskFailed):
+        patch.setattr(Rollback, "run", cut)
+        patch.setattr(Sender, "run", cut)
+        await go_back(nodes, point)
+    await nodes["n1"].restart_daemon()
+    await nodes.run_replication(100)
+    await go_back(nodes, point)
+    assert nodes.read(100) == 1
+
+
+async def test_a_wrong_clock_expires_no_kept_replica(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    point = await replicated(nodes, 1)
+    await nodes.write(100, 2)
+    nodes.patch.setattr("kvorum.replication.records.replica.UNDO_S", -DAY_S)  # its day seems to be over
+    _, task = await go_back(nodes, point)
+    await nodes.write(100, 3)
+    await nodes.run_replication(100)
+    await undo(nodes, task)
+    assert nodes.read(100) == 2
+    await after_hours(nodes, 25)
+    await nodes.write(100, 4)
+    await nodes.run_replication(100)
+    assert len(await entries(nodes)) == 1
+
+
+@pytest.mark.xfail(strict=True, reason="a returning node reuses no volume that only a snapshot names")
+async def test_a_failover_leaves_no_former_disk_behind(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await restore(nodes, await back_up(nodes))
+    await nodes.replicate(100, "n2")
+    await nodes["n1"].kill()
+    await nodes.take_over("n2")
+    await nodes["n1"].boot()
+    await nodes.run_replication(100)
+    assert {row["kind"] for row in await nodes.call("GET", "/kvorum/nodes/n1/leftovers")} <= {"last-state"}
