@@ -296,8 +296,8 @@ SAMPLED = () if SOAK else (move_volume, migrate_container, restore_over_containe
 ONLY_BACKUPS = {"backup/places/pruner.py", "backup/vzdump/targets.py", "backup/methods/twins.py"}
 ONLY_TEMPLATES = {"operations/container/methods/templates.py"}
 """This module refuses every disk, and has a test of its own."""
-ONLY_NEW = {"operations/migration/preparation.py"}
-"""This module removes only a volume that it has just created."""
+ONLY_NEW = {"operations/migration/preparation.py", "backup/restore/resuming.py"}
+"""These modules remove only volumes that their migration or restore has created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
 ONLY_BASES = {"operations/vm/images/bases.py"}
