@@ -16,8 +16,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle import power as lifecycle
 from kvorum.operations.snapshots.disks import Disks
+from kvorum.replication.copies import listing
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender
+from kvorum.storage import identities
 
 # ruff: noqa: F811
 RAW = "local:0.001,format=raw"
@@ -315,3 +317,16 @@ async def test_a_failover_leaves_no_former_disk_behind(three_nodes):
     await nodes["n1"].boot()
     await nodes.run_replication(100)
     assert {row["kind"] for row in await nodes.call("GET", "/kvorum/nodes/n1/leftovers")} <= {"last-state"}
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_an_earlier_guests_volume_is_not_offered(three_nodes, is_older):
+    nodes = three_nodes
+    stray = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "10M"}
+    await nodes.create(100, scsi0=LOCAL)
+    await nodes.call("POST", "/nodes/n2/storage/local/content", stray)
+    if is_older:
+        later = identities.VmIdentity(str(int(time.time()) + 60))
+        nodes.patch.setattr(listing, "identities", SimpleNamespace(read=lambda *_: later))
+    (entry,) = await entries(nodes, kind="disks")
+    assert ("go-back" in entry["actions"], "earlier" in entry) == (not is_older, is_older)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from typing import cast
+
+import msgspec
 
 from kvorum.guests import snapshot_tree as tree
 from kvorum.interface import Context
@@ -14,6 +17,7 @@ from kvorum.replication.copies.survey import REASONS, Holding, KeptCopy, Survey
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.replicas import ASIDE
+from kvorum.storage import identities
 
 _UNTIL_NEXT_RUN = "kept until the next run"
 
@@ -33,7 +37,9 @@ async def rows_of(ctx: Context, vmid: int, *, with_primary: bool) -> list[CopyRo
         same = (each for each in announced.get(copy.node, ()) if each.job == copy.job)
         ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
         loses = config is not None and snapshots - carried.announced(config, ids)
-        rows.append(_row(survey, copy, lacks_snapshots=bool(loses)))
+        is_foreign = copy.is_foreign or _is_older_than_guest(ctx, survey, copy)
+        shown = msgspec.structs.replace(copy, is_foreign=is_foreign)
+        rows.append(_row(survey, shown, lacks_snapshots=bool(loses)))
         if copy is newest:
             rows[-1]["newest"] = True
     if with_primary and survey.disks and not any(row.get("primary") for row in rows):
@@ -48,6 +54,18 @@ async def rows_of(ctx: Context, vmid: int, *, with_primary: bool) -> list[CopyRo
             names = [each.name for each in record.copies if each.node == node] if record else []
             rows.append(row | {"recorded": " ".join(names)} if names else row)
     return rows
+
+
+def _is_older_than_guest(ctx: Context, survey: Survey, copy: KeptCopy) -> bool:
+    """Returns whether volumes that only have the names of a guest's disks are from before its creation.
+
+    A guest that lacks its disks may need them all the same.
+    """
+    if copy.kind != "disks" or not copy.stamps or not survey.owner_has_disks:
+        return False
+    identity = identities.read(ctx.store, survey.vmid)
+    changed_s = max(stamp.changed_s for stamp in copy.stamps.values())
+    return identity is not None and changed_s < identity.since < math.inf
 
 
 def _row(survey: Survey, copy: KeptCopy, *, lacks_snapshots: bool) -> CopyRow:
