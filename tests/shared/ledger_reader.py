@@ -84,6 +84,8 @@ class Reader:
         self._jobs: dict[str, str] = {}
         self._extras: set[str] = set()
         """The restore points that go with the next run. Another remark may hide that later."""
+        self._undoing: set[str] = set()
+        """The restore points that were kept for a day. They lose that remark before they go."""
         self._backups: set[Holding] = set()
         self.damaged: tuple[str, str] | None = None
         """The storage and the ``Holding.node`` of a place with a damaged file. It keeps what it had."""
@@ -206,7 +208,9 @@ class Reader:
         if "kept until the next run" in copy.get("note", ""):
             self._extras.add(name)
         is_expendable = name in self._extras or copy.get("remark") == "spare"
-        is_undo = "expires" in entry or copy.get("remark") == "undo"
+        if copy.get("remark") == "undo":
+            self._undoing.add(name)
+        is_undo = "expires" in entry or (name in self._undoing and bool(copy))
         holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable, is_undo=is_undo)
         marks = self._states[key][1] if key in self._states else {}
         places = [holding]
