@@ -305,7 +305,7 @@ class Operations(BackupOperations, Incidents):
         if "snapshot" not in entry:
             return []
         path = f"/nodes/{self._node}/{self._type}/{self._vmid}/snapshot/{entry['snapshot']}/config"
-        return [v for key, v in disks_in(await self._api.get(path)).items() if not key.startswith("unused")]
+        return list(disks_in(await self._api.get(path)).values())
 
     async def _roll_back(self) -> None:
         entry = self._choose_entry(self._entries("snapshot"))

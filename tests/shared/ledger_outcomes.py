@@ -86,7 +86,10 @@ class Outcomes:
             attached = [each for each in same if not each.key.startswith("unused")]
             if {key, *(each.key for each in same)} & {*named}:
                 continue
-            if way == "whole" or not exists:
+            if key.startswith("unused"):
+                if way == "whole":
+                    wanted[mark] = set()
+            elif way == "whole" or not exists:
                 wanted[mark] = {key}
             elif way == "disks":
                 wanted[mark] = {each.key for each in attached}

@@ -241,13 +241,25 @@ class Reader:
                 async with self._site.opened(node, volume) as path:
                     marks |= dict.fromkeys(_marks_in(path), disk)  # a new image has nothing but its content
             await self._api.run("DELETE", clone)
-        except KvorumError as error:
+            if "expires" in entry:
+                marks = await self._detached_in(vmid, entry["snapshot"], node) | marks
+        except (KvorumError, subprocess.CalledProcessError) as error:
             raise Unavailable(f"{name} can't be had: {error}") from None
         _, before = self._states.pop(key, ("", marks))
         self._states[key] = listing, marks
         self.clones += 1
         if marks.keys() - before.keys():
             raise Stuck(f"{name} had the marks {before}, but has {marks}")
+
+    async def _detached_in(self, vmid: int, snapshot: str, node: str) -> dict[int, str]:
+        """Returns the marks that the state before going back has in detached disks. A clone lacks those."""
+        config = await self._api.get(f"/nodes/{node}/{self._type}/{vmid}/snapshot/{snapshot}/config")
+        marks = dict[int, str]()
+        for key, volume in disks_in(config).items():
+            if key.startswith("unused"):
+                file = await self._site.copy_of_snapshot(node, volume, snapshot)
+                marks |= dict.fromkeys(_marks_in(file), key)
+        return marks
 
     async def _clone(self, vmid: int, entry: Row, node: str) -> None:
         if "snapshot" in entry:

@@ -40,6 +40,7 @@ _HOURLY = "add-job to=n2 rules=keep-hourly=24; add-job to=n3 rules=keep-hourly=2
 _DAILY = "back-up job=daily copy=1 to=n2"
 FAULTS = {
     "going back keeps a read-only disk": "create; snapshot; write; read-only; go-back",
+    "going back keeps a detached disk": "create; snapshot; write; detach; undo: go-back; go-back state=undo",
     "going back to a replica spares another disk with that key": """
         create; replicate rules=2; add-disk key=scsi1; go-back; pass-time hours=25; replicate; replicate
     """,

@@ -33,10 +33,12 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore_test import boot
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.core import clock
+from kvorum.core.ids import VolumeId
 from kvorum.core.sandbox import Sandbox
 from kvorum.guests.registry import owners
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import ERRORS_KEY
+from kvorum.storage import Storages
 from kvorum.storage.images import qemu_img
 from kvorum.store import Change, edit_files, rescue_marker, set_aside
 from kvorum.store.tree import Tree
@@ -143,6 +145,15 @@ class LedgerSite(OneProcess):
         absent = {vmid for vmid, node in owners(store.guests()).items() if node not in up}
         removed = (job for job in jobs(store).values() if job.removing and job.target in up)
         return [job.id for job in removed if job.id not in failed and job.vmid not in absent]
+
+    async def copy_of_snapshot(self, node: str, volume: str, snapshot: str) -> Path:
+        """Returns a raw file with one snapshot of a volume. The next call overwrites it."""
+        volumes, file = self.cluster[node].service(Storages).volumes, self.shared / "snapshot.raw"
+        async with volumes.reading(VolumeId.parse(volume), "the walk", snapshot) as source:
+            inner = ["-l", f"snapshot.name={source.snapshot}"] if source.snapshot else []
+            command = ["qemu-img", "convert", "-U", "-f", source.format, *inner, source.path, file]
+            await asyncio.to_thread(subprocess.run, command, check=True)
+        return file
 
     async def _boot(self, *_: object) -> str:
         if not self.boots:
