@@ -64,10 +64,6 @@ class Outcomes:
         disks = (each for each in self._disks(vmid) if each.node or not only_local)
         return {(each.key, each.mark) for each in disks if not each.key.startswith("unused")}
 
-    def is_among(self, mark: int, disks: Marks) -> bool:
-        """Returns whether one of some disks has ever had a mark."""
-        return any(self._first_marks[each] == self._first_marks[mark] for _, each in disks)
-
     def keys_of_same_disks(self, vmid: int, name: str) -> set[str]:
         """Returns the present keys of the disks that a state has too."""
         firsts = {self._first_marks[mark] for _, mark in self._state(vmid, name)}

@@ -94,6 +94,13 @@ FAULTS = {
     "a failover keeps the history of a detached disk": """
         create; replicate rules=3; write; migrate to=n2; detach; fail-over; switch-on; replicate
     """,
+    "a failover keeps the history from before a restore": """
+        create two=0; back-up; write; replicate rules=3; write; migrate to=n2; restore; fail-over; switch-on
+        replicate
+    """,
+    "an undo has the raw disk that it has kept": """
+        create two=0; snapshot; add-disk qcow2=0; undo: go-back; attach; write; go-back state=undo
+    """,
     "a template's failover keeps the history": """
         create two=0; replicate rules=3; write; make-template; replicate; fail-over
     """,
@@ -108,6 +115,8 @@ RESTIC_FAULTS = {
 }
 UNMENDED = {
     "a failover keeps the history of a detached disk",
+    "a failover keeps the history from before a restore",
     "a template's failover keeps the history",
+    "an undo has the raw disk that it has kept",
 }
-"""The faults that Kvorum still has."""
+"""The faults that Kvorum still has. A seed passes over them, in the places that name this set."""

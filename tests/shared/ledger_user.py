@@ -221,12 +221,12 @@ class User:
             self._pass_over_unmended(vmid, copy["node"])
 
     def _pass_over_unmended(self, vmid: int, target: str) -> None:
-        """Let a seed go on after the two losses of ``ledger_scripts.UNMENDED``, which scripts still find."""
-        seen, attached = self._reader.guests[vmid], self.outcomes.attached(vmid, only_local=True)
+        """Let a seed go on after a failover's losses that ``ledger_scripts.UNMENDED`` lists."""
+        seen, former = self._reader.guests[vmid], self._reader.former_disks
         if seen.config.get("template"):
             self._ledger.replace(lambda e: (e.vmid, e.kind, e.node) == (vmid, "restore-point", target))
         unseen = self._ledger.out_of_sight(vmid, seen.node)
-        self._ledger.replace(lambda each: each in unseen and not self.outcomes.is_among(each.mark, attached))
+        self._ledger.replace(lambda each: each in unseen and each.key in former.get(each.state, ()))
 
     def _give_up_snapshots(self, vmid: int) -> None:
         """In a guest's own disks, the state before going back is a snapshot too."""
