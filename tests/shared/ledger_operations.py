@@ -258,6 +258,11 @@ class Operations(BackupOperations, Incidents):
     async def _rescan(self) -> None:
         await self._do("POST /kvorum/nodes/{node}/rescan", node=self._choose("node", self._nodes()))
 
+    async def _allocate(self) -> None:
+        """Add the blank volume ``local:789/vm-789-disk-0.raw``, which no guest has."""
+        options = {"vmid": 789, "filename": "vm-789-disk-0.raw", "size": "1M"}
+        await self._do("POST /nodes/{node}/storage/{storage}/content", options, storage="local")
+
     async def _free(self) -> None:
         """Try to free any volume. Kvorum must refuse that if an earlier state lies in it."""
         place = self._choose("node", [*self._nodes() * 3, ""])

@@ -7,7 +7,7 @@ TOURS = {
     "disks": """
         create; create guest=782; add-disk key=scsi2; resize; detach key=scsi2; attach; give-disk key=scsi2
         move-disk key=scsi1 storage=second; rescan; delete-disk key=unused0; replace-storage; clean-up
-        clone; make-template; destroy guest=782
+        allocate; free volume=local:789/vm-789-disk-0.raw; clone; make-template; destroy guest=782
     """,
     "snapshots": """
         create; first: snapshot; write; snapshot-job; roll-back state=first; write
@@ -20,10 +20,7 @@ TOURS = {
         change-job rules=2; fail-over; switch-on; replicate
         delete-copy state=last-state force=1; recover; delete-job keep=1
     """,
-    "ha": """
-        create; replicate; power; ha-move; power; detach; ha-fail-over; switch-on
-        free node=n2 volume=local:781/vm-781-disk-1.qcow2
-    """,
+    "ha": "create two=0; replicate; power; ha-move; ha-fail-over; switch-on",
     "backups": """
         create two=0; first: back-up job=daily copy=1; pin on=n2; write; second: back-up job=daily copy=1
         test-backup state=second; write; back-up job=daily copy=1; prune-backups; delete-backup-job

@@ -70,7 +70,6 @@ EXCUSED = {
         POST /kvorum/cluster/settings/search
         POST /kvorum/move-in/plan
         POST /nodes/{node}/aplinfo
-        POST /nodes/{node}/storage/{storage}/content
         POST /nodes/{node}/storage/{storage}/content/{volume}
         POST /nodes/{node}/storage/{storage}/download-url
         POST /nodes/{node}/storage/{storage}/oci-registry-pull
