@@ -54,8 +54,6 @@ EXPIRY = "snapexpiry"
 
 The value names its snapshot, so a key that was copied into another snapshot has no effect there.
 """
-UNDO_S = 24 * 3600
-"""How long the state from before going back is kept."""
 _STORED_WORDS = "Restore point"
 POINT_PREFIX = "replica-"
 """The beginning of the name of a restore point's snapshot. The point's id follows."""
@@ -66,9 +64,11 @@ COVERED = "snapdisks"
 
 By default, those are the guest's own writable disks.
 """
+IDS = "snapids"
+"""Has the ids (``disk_ids``) that a restore point's disks had when it was made: ``KEY=ID,...``."""
 _SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",
-    "vmstate", COVERED, EXPIRY, _SCOPE,
+    "vmstate", COVERED, EXPIRY, IDS, _SCOPE,
 })  # fmt: skip
 """The keys in a snapshot's section that describe the snapshot itself instead of the guest."""
 _NOT_COPIED = _SNAPSHOT_KEYS | {"lock", "template"}
@@ -125,6 +125,12 @@ class Snapshot:
     def job(self) -> str:
         """The id of the snapshot job whose retention applies, or ""."""
         return self._expiry("job")
+
+    @property
+    def ids(self) -> dict[str, str]:
+        """The id of each disk of a restore point, by key. See ``IDS``."""
+        pairs = (each.partition("=") for each in self.settings.get(IDS, "").split(","))
+        return {key: id for key, _, id in pairs if id}
 
     def _expiry(self, field: str) -> str:
         start, _, value = self.settings.get(EXPIRY, "").partition("=")

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import TODAYS_FORMS, NodeVersions
 from kvorum.core.ids import VolumeId
 from kvorum.guests import firewall, replaced_disks
 from kvorum.guests import snapshot_tree as tree
@@ -24,6 +25,7 @@ from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 from kvorum.storage.snapshot_cost import is_short
 from kvorum.storage.space import Need, shortage
+from kvorum.store.node_versions import node_versions
 from kvorum.timeline.model import Entry
 from kvorum.timeline.plan import Code, Effect, Facts, Target, Wishes, effect, keeps_settings
 
@@ -65,7 +67,17 @@ async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Fact
             check_replaceable(facts.config, copy)
     holding = survey.holdings.get(survey.primary)
     is_lost = holding is not None and {*survey.disks} <= {*holding.missing}
-    return replace(facts, primary="" if is_lost else survey.primary, to_confirm=survey.to_confirm)
+    stays = not is_lost and (survey.primary not in survey.offline or can_keep_disks(ctx, target.node))
+    return replace(facts, primary=survey.primary if stays else "", to_confirm=survey.to_confirm)
+
+
+def can_keep_disks(ctx: Context, node: str) -> bool:
+    """Returns whether a switch to a node can keep a lost node's disks that have no data of their own.
+
+    The previous release refuses the parameter for that.
+    """
+    nodes = [each for each in node_versions(ctx.store).nodes if each.node == node]
+    return NodeVersions(nodes).all_have(TODAYS_FORMS)
 
 
 async def _for_replica(ctx: Context, target: Target, facts: Facts) -> Facts:

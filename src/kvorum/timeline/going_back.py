@@ -6,12 +6,10 @@ Each operation checks the caller's rights, and shuts the guest down and starts i
 from __future__ import annotations
 
 from kvorum.core.errors import Conflict, HandledBy, ParameterError
-from kvorum.core.features import TODAYS_FORMS, NodeVersions
 from kvorum.interface import Context, Work
 from kvorum.operations.container import restore as container_restore
 from kvorum.operations.restoring import RestoreOptions, Restoring
 from kvorum.operations.snapshots import requests
-from kvorum.store.node_versions import node_versions
 from kvorum.timeline import facts as finding
 from kvorum.timeline import model, reader
 from kvorum.timeline.plan import (
@@ -78,7 +76,5 @@ def _request(
         path = f"/kvorum/nodes/{made.node}/replication/{copy['job']}/rollback"
         return path, {"point": copy["copy"], **power, **keep}
     path = f"/kvorum/nodes/{made.node}/copies/{vmid}/recover"
-    # The previous release refuses the parameter, and deletes former disks that have no data of their own.
-    nodes = [each for each in node_versions(ctx.store).nodes if each.node == made.node]
-    keep = {"keep": "1"} if NodeVersions(nodes).all_have(TODAYS_FORMS) else {}
+    keep = {"keep": "1"} if finding.can_keep_disks(ctx, made.node) else {}
     return path, {"copy": copy["copy"], **power, **keep, "source-is-off": str(int(wishes.source_is_off))}

@@ -189,7 +189,7 @@ class Facts:
     in_the_way: Sequence[str] = ()
     """The newer snapshots that the storage needs deleted."""
     primary: str = ""
-    """For a switch, the node that has the guest's present disks."""
+    """For a switch, the node on which the guest's present disks are sure to stay."""
     to_confirm: Sequence[str] = ()
     has_firewall: bool = False
     may_undo: bool = True

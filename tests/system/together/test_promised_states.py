@@ -8,12 +8,14 @@ from guest_copies import LOCAL, OFF, copies, power
 from snapshot_histories import tool
 from three_nodes import until
 
+from kvorum.core.features import NodeVersions
 from kvorum.keep.replicas import NO_HOLDS
 from kvorum.replication.copies import stray_points
 from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.holds import ReplicaHolds
 from kvorum.replication.records.retention import Dated, in_disks
+from kvorum.replication.transfer.target import Receiver
 from kvorum.store import rescue_marker
 
 GO_BACK = "/kvorum/guests/100/go-back"
@@ -199,4 +201,86 @@ async def test_a_template_that_switches_to_its_replica_keeps_the_earlier_ones(th
     await cluster.run_replication(100)
     await cluster["n1"].kill()
     await cluster.take_over("n2")
+    assert point in await listed(cluster)
+
+
+async def two_disks_in_a_replica(cluster):
+    """Returns the id of a replica on n2 whose scsi0 has 1, and whose scsi1 has 2."""
+    await cluster.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=9")
+    await cluster.write(100, 2, "scsi1")
+    return await point_with(cluster, 1)
+
+
+async def rearrange(cluster, **keys):
+    """Give each of these keys the disk of another one, which loses it."""
+    await power(cluster, "stop")
+    path, disks = f"{cluster.vm(100)}/config", cluster.config(100).disks
+    await cluster.run("POST", path, {"delete": ",".join(keys.values())})
+    await cluster.run("POST", path, {new: disks[old].file for new, old in keys.items()})
+    await power(cluster, "start")
+
+
+async def test_a_replica_that_has_passed_through_the_guests_disks_knows_their_ids(three_nodes):
+    point = await two_disks_in_a_replica(cluster := three_nodes)
+    await migrate(cluster, "n2")
+    await cluster.run("POST", f"{cluster.vm(100)}/clone", {"newid": 101, "snapname": f"replica-{point}"})
+    assert "snapids" not in cluster.config(101).document.render()
+    await migrate(cluster, "n1")
+    await cluster.write(100, 3, "scsi1")
+    await rearrange(cluster, scsi2="scsi1")
+    assert "other-key" in await go_back(cluster, point, start=0)
+    assert cluster.read(100, "scsi2") == 2
+
+
+async def test_the_replicas_in_a_failed_nodes_disks_keep_their_keys_and_ids(three_nodes):
+    point = await two_disks_in_a_replica(cluster := three_nodes)
+    ids = cluster["n2"].service(Receiver).replicas.read("100-0").newest.ids
+    await migrate(cluster, "n2")
+    await rearrange(cluster, scsi0="scsi1", scsi1="scsi0")
+    await cluster.run_replication(100)
+    await cluster["n2"].kill()
+    await cluster.take_over("n1")
+    await cluster["n2"].boot()
+    await cluster.run_replication(100)
+    assert [await byte_in(cluster, point, key) for key in ("scsi0", "scsi1")] == [1, 2]
+    assert cluster["n2"].service(Receiver).replicas.point("100-0", point)[1].ids == ids
+
+
+async def test_a_node_with_the_previous_release_gets_no_new_key_and_no_promise(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=9")
+    await point_with(cluster, 1)
+    point = await point_with(cluster, 2)
+    cluster.patch.setattr(NodeVersions, "all_have", lambda *_: False)
+    await cluster["n1"].kill()
+    assert "kept-on-node" not in await go_back(cluster, point, start=0, **OFF)
+    text = cluster.config(100).document.render()
+    assert f"[replica-{point}]" in text and "snapids" not in text
+
+
+@pytest.mark.xfail(strict=True, reason="a new disk reuses its key's volume, with the earlier disk's states")
+async def test_going_back_in_the_guests_own_disks_spares_another_disk_under_the_same_key(three_nodes):
+    point = await two_disks_in_a_replica(cluster := three_nodes)
+    await power(cluster, "stop")
+    await cluster.call("PUT", f"{cluster.vm(100)}/unlink", {"idlist": "scsi1", "force": 1})
+    await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi1": LOCAL})
+    await power(cluster, "start")
+    await cluster.write(100, 7, "scsi1")
+    await migrate(cluster, "n2")
+    await go_back(cluster, point, start=0)
+    assert cluster.read(100, "scsi1") == 7
+
+
+@pytest.mark.xfail(strict=True, reason="they are listed only when the first run back has taken them over")
+async def test_the_replicas_in_a_failed_nodes_disks_are_listed_when_it_is_back(three_nodes):
+    point = await two_disks_in_a_replica(cluster := three_nodes)
+    await migrate(cluster, "n2")
+    await cluster.run_replication(100)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await cluster["n2"].kill()
+    await cluster.take_over("n1")
+    await cluster["n2"].boot()
+    await copies(cluster, ("last-state", "n2"), kind="last-state")
     assert point in await listed(cluster)

@@ -19,7 +19,7 @@ from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.leftovers import Leftovers, strays
 from kvorum.operations.volumes.unfinished import Note
 from kvorum.replication.transfer.messages import KEPT
-from kvorum.replication.transfer.replicas import name_suffix
+from kvorum.replication.transfer.volumes import name_suffix
 from kvorum.storage import StorageError, Volume
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.images import disk_files

@@ -275,6 +275,7 @@ COMMON: Mapping[str, Option] = {
     "snapstate": TEXT,
     "snapdisks": TEXT,
     "snapexpiry": TEXT,
+    "snapids": TEXT,
     "snapscope": TEXT,
     "startup": property_option(values.Startup.parse, "order=NUMBER,up=SECONDS,down=SECONDS"),
     "tags": Option(

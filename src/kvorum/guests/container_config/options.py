@@ -81,7 +81,7 @@ SCHEMA = Schema(
         r"cmode|debug|description|lock|onboot|ostype|parent|protection|snap\w+|startup|tags"
         r"|timezone|unused\d+"
     ),
-    frozenset({"parent", "snapdisks", "snapexpiry", "snapscope", "snapstate", "snaptime"}),
+    frozenset({"parent", "snapdisks", "snapexpiry", "snapids", "snapscope", "snapstate", "snaptime"}),
     "hostname, memory, cores, rootfs, net0",
     has_raw_lines=True,
 )

@@ -181,6 +181,7 @@ _INTERNAL = frozenset(
         "runningmachine",
         "snapdisks",
         "snapexpiry",
+        "snapids",
         "snapscope",
         "snapstate",
         "snaptime",

@@ -81,7 +81,7 @@ def original(config: GuestConfig, snapshot: str) -> Mapping[str, str]:
     if not snapshot:
         return config.settings
     section = tree.snapshot(config, snapshot)
-    omitted = {*section.excluded_disks, tree.COVERED, tree.EXPIRY}
+    omitted = {*section.excluded_disks, tree.COVERED, tree.EXPIRY, tree.IDS}
     return {key: value for key, value in section.settings.items() if key not in omitted}
 
 

@@ -33,6 +33,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import ROOT, Context, TaskLog
 from kvorum.keep import going_back, rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.keep.replicas import UNDO_S
 from kvorum.lifecycle.disk_failures import DiskFailures
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.restoring import RestoreOptions
@@ -209,7 +210,7 @@ async def _take(ctx: Context, vmid: int, written: Collection[str], with_memory: 
     name = _free_name(config, now)
 
     async def take(disks: Mapping[str, Disk]) -> None:
-        extra = tree.expiry(name, until=now + tree.UNDO_S) | tree.covering(config, disks)
+        extra = tree.expiry(name, until=now + UNDO_S) | tree.covering(config, disks)
         await ctx.service(Snapshots).take(
             vmid, name, description=NOTE, with_memory=with_memory, extra=extra, who=ctx.identity.name, log=log
         )
@@ -282,7 +283,7 @@ class Expiry:
         await clock.pass_turn()  # an operation that waits for the mutex takes it
         if gate.busy(vmid) is None and tree.snapshot(registry.config(vmid), name).until:
             await self._snapshots.delete(vmid, name, permit, who=ROOT, log=DaemonLog())
-            if age_s < tree.UNDO_S:
+            if age_s < UNDO_S:
                 log.warning("guest %d: '%s' has given way, because its storage is nearly full", vmid, name)
 
     async def _permit(self, snapshot: tree.Snapshot, age_s: float) -> Permit:

@@ -52,7 +52,7 @@ from kvorum.replication.records import carried, failover, holds, primary
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.contents import read_shared_storages
-from kvorum.replication.records.index import Index, LastState
+from kvorum.replication.records.index import Index, LastState, PlacedPoint
 from kvorum.replication.records.primary import FailoverClaims
 from kvorum.replication.records.record import Failover, Record, Role, last_state_name
 from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica, same_guest
@@ -476,14 +476,14 @@ class LastStates(Keeper):
             if await self._recorded(record) is None and (left := await self._old_disks(record)):
                 await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
             state = await self._recorded(record)
-            points = state.points if state is not None else ()
+            points = state.points_by_key() if state is not None else []
             for key, old, new in reusable:
                 if key in to_snapshot:
                     await self._snapshot_and_rename(record, key, old, new)
                     volumes[key] = str(new)
         for key, old, new in reusable:
             if key not in to_snapshot:
-                history = await self._copyable(old, sizes[key], [p for p in points if key in p.disks])
+                history = await self._copyable(old, sizes[key], [p for p, has in points if key in has])
                 volumes[key] = await self._copy(old, new, sizes[key], history, replica, volumes)
         if volumes:
             sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
@@ -503,7 +503,7 @@ class LastStates(Keeper):
     async def _pass_on_points(self, record: Failover, keys: Collection[str]) -> None:
         """Take the points out of a last state of which the new replica has all that the volumes have."""
         if (state := await self._recorded(record)) is not None and state.points:
-            rest = tuple(each for each in state.points if each.disks.keys() - keys)
+            rest = tuple(point for point, has in state.points_by_key() if has.keys() - keys)
             permit = rules.duplicate(state.states - {state.thing}, is_elsewhere=True)
             after = msgspec.structs.replace(state, points=rest)
             await self._edit(state.vmid, lambda index: index.with_last_state(after), permit)
@@ -584,14 +584,15 @@ class LastStates(Keeper):
                         found.append(point.snapshot)
         return found
 
-    async def _found(self, points: Sequence[Point], volumes: Mapping[str, str]) -> tuple[Point, ...]:
+    async def _found(self, points: Sequence[PlacedPoint], volumes: Mapping[str, str]) -> tuple[Point, ...]:
         """Returns the restore points with those disks of which a new replica has their snapshots."""
         found = {}
         for key, name in volumes.items() if points else ():
             found[key] = await Snapshots.of(self._storages.of(id := VolumeId.parse(name))).snapshots(id)
         kept = []
-        for point in points:
-            if disks := {key: volumes[key] for key in point.disks if point.snapshot in found.get(key, ())}:
+        for point, keys in points:
+            disks = {then: volumes[key] for key, then in keys.items() if point.snapshot in found.get(key, ())}
+            if disks:
                 kept.append(msgspec.structs.replace(point, disks=disks))
         return tuple(kept)
 

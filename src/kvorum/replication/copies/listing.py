@@ -16,7 +16,7 @@ from kvorum.replication.copies.row import CopyRow, Origin, Remark
 from kvorum.replication.copies.survey import REASONS, Holding, KeptCopy, Survey
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.freshness_reader import FreshnessReader
-from kvorum.replication.transfer.replicas import ASIDE
+from kvorum.replication.records.replica import ASIDE
 from kvorum.storage import identities
 
 _UNTIL_NEXT_RUN = "kept until the next run"

@@ -28,7 +28,7 @@ from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protect
 from kvorum.operations.migration.request import Request
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.unfinished import Departure
-from kvorum.replication.copies.point_snapshots import across_migration, left_behind, staying_points
+from kvorum.replication.copies.point_snapshots import across_migration, left_behind, staying_points, storable
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.records import carried, holds, primary
 from kvorum.replication.records.config import Job, jobs, sync_job
@@ -239,6 +239,7 @@ class ReplicaCopies(Copies):
             replica = None
         if not disks:
             return left_behind(config, request, shared)
+        replica = replica and storable(store, replica)
         plan = across_migration(job, config, request, disks, replica, holds.of_cluster(store), log)
         known = await disk_ids.assign(store, self._manager.registry.file(vmid), disks.values())
         ids = {key: disk_ids.of(known, volume).id for key, volume in disks.items()}

@@ -12,6 +12,9 @@ import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
+import msgspec
+
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.guests import snapshot_tree as tree
@@ -44,6 +47,7 @@ from kvorum.storage import Storages
 from kvorum.storage.images import qcow2_snapshots
 from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
 
 MAX_SNAPSHOTS = 100
 """The most restore points that a migration, or a failover with a TPM, turns into snapshots.
@@ -85,8 +89,19 @@ def _note(point: Point, job: str, *, expires: bool) -> str:
     return tree.point_note(point.job or job, expires=expires or bool(point.job))
 
 
-def _expiry(point: Point) -> dict[str, str]:
-    return tree.expiry(point.snapshot, until=int(point.until)) if point.until else {}
+def _promised(point: Point) -> dict[str, str]:
+    """Returns the settings in which a point's snapshot has its expiry and its disks' ids."""
+    expiry = tree.expiry(point.snapshot, until=int(point.until)) if point.until else {}
+    ids = ",".join(f"{key}={id}" for key, id in sorted(point.ids.items()))
+    return expiry | ({tree.IDS: ids} if ids else {})
+
+
+def storable(store: Store, replica: Replica) -> Replica:
+    """Returns a replica with only what every node can read when its points have become snapshots."""
+    if node_versions(store).all_have(TODAYS_FORMS):
+        return replica
+    points = tuple(msgspec.structs.replace(each, ids={}) for each in replica.points)
+    return msgspec.structs.replace(replica, points=points)
 
 
 def across_failover(
@@ -122,7 +137,7 @@ def with_points(
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
         text = _note(point, replica.job, expires=expires)
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
-        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings) | _expiry(point)
+        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings) | _promised(point)
         del section["snapstate"]
         if parent:
             section["parent"] = parent
@@ -299,7 +314,7 @@ def _as_snapshot(
     then = then.edit(disks, frozenset({*tree.disks(then), *point.disks} - disks.keys()))
     section = tree.snapshot(tree.begun(then, point.snapshot, int(point.at), ""), point.snapshot).settings
     settings = {key: value for key, value in section.items() if key not in ("snapstate", "parent")}
-    settings |= _expiry(point) | ({"parent": parent} if parent else {})
+    settings |= _promised(point) | ({"parent": parent} if parent else {})
     return tree.Snapshot(
         config.vmid, point.snapshot, dict(sorted(settings.items())), note, tree.raw_lines(then)
     )

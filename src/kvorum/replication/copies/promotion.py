@@ -45,6 +45,7 @@ from kvorum.replication.copies.point_snapshots import (
     across_failover,
     delete_point_snapshots,
     disks_of,
+    storable,
     with_lost_snapshots,
     with_points,
 )
@@ -139,7 +140,7 @@ class Promoter:
         job = jobs(store).get(record.job)
         if replica is not None and not after.template:
             points = across_failover(
-                replica, job, log, is_in_sync=bool(record.session), has_tpm=TPM in copy.disks
+                storable(store, replica), job, log, is_in_sync=bool(record.session), has_tpm=TPM in copy.disks
             )
             after = with_points(judge, after, replica, points, expires=job is not None)
         elif replica is not None and (lost := ", ".join(each.id for each in replica.points[:-1])):

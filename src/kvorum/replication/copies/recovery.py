@@ -46,8 +46,9 @@ from kvorum.replication.records.age_limit import is_too_old, limit_for, lost_s, 
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import PREFIX
-from kvorum.replication.transfer.replicas import ReplicationError, name_suffix
+from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
+from kvorum.replication.transfer.volumes import name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.store import Expect, File, Rename

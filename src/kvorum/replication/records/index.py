@@ -13,6 +13,7 @@ import calendar
 import itertools
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +25,14 @@ from kvorum.replication.records.record import LAST_STATE_NAME
 from kvorum.replication.records.replica import Point, Replica, renamed, states, things
 from kvorum.replication.records.states import State
 from kvorum.storage import names
+
+
+class PlacedPoint(NamedTuple):
+    """A restore point in the disks of a last state."""
+
+    point: Point
+    keys: Mapping[str, str]
+    """Maps the key of each of its disks in the last state to the key that the disk had in the point."""
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,6 +96,14 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     def states(self) -> set[Thing]:
         """The state itself, and the restore points in its disks."""
         return {self.thing, *things(self.vmid, self.points)}
+
+    def points_by_key(self) -> list[PlacedPoint]:
+        """Returns the restore points. Their disks may have got other keys since."""
+        keys = {name: key for key, name in (*self.volumes.items(), *self.unchanged_volumes.items())}
+        return [
+            PlacedPoint(each, {keys[name]: then for then, name in each.disks.items() if name in keys})
+            for each in self.points
+        ]
 
     def renamed(self, name: Callable[[str], str]) -> LastState:
         """Returns the record in which ``name`` has replaced each volume."""

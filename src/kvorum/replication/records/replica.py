@@ -13,6 +13,7 @@ This module does no I/O.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Protocol, TypeAlias
@@ -21,17 +22,19 @@ import msgspec
 
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.configs import parse_config
-from kvorum.guests.snapshot_tree import POINT_PREFIX, UNDO_S
+from kvorum.guests.snapshot_tree import POINT_PREFIX
 from kvorum.keep import replicas as keeping
 from kvorum.keep import rules
 from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import NO_HOLDS, Holds, Promise
+from kvorum.keep.replicas import NO_HOLDS, UNDO_S, Holds, Promise
 from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp
 
 PREFIX = POINT_PREFIX
 ROLLBACK_LOCK = "rollback"
+ASIDE = 900
+"""The lowest job number for a replica that is set aside."""
 NO_JOB = "-"
 """Stands for the job of a point that stays until a user deletes it."""
 Labels: TypeAlias = Mapping[str, str]
@@ -564,6 +567,11 @@ def released(replica: Replica, parts: Iterable[Thing]) -> Permit:
     needed = {*replica.all_volumes}.difference(unneeded(replica))
     listed = [Thing.of_snapshot(volume, name) for volume, name in snapshots if volume in needed]
     return rules.released(parts, listed=[*listed, *map(Thing.of_volume, needed)])
+
+
+def aside_id(vmid: int, taken: Collection[str]) -> str:
+    """Returns the id for a replica that is set aside."""
+    return next(id for number in itertools.count(ASIDE) if (id := f"{vmid}-{number}") not in taken)
 
 
 def things(vmid: int, points: Iterable[Point]) -> set[Thing]:

@@ -21,7 +21,8 @@ from kvorum.operations.volumes.names import claim_name
 from kvorum.replication.records.carried import TPM
 from kvorum.replication.records.replica import PREFIX, Replica
 from kvorum.replication.transfer.messages import KEPT
-from kvorum.replication.transfer.replicas import Replicas, ReplicationError, name_suffix
+from kvorum.replication.transfer.replicas import Replicas, ReplicationError
+from kvorum.replication.transfer.volumes import name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.storage.roles.allocation import Allocation

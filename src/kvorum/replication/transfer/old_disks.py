@@ -25,10 +25,10 @@ from kvorum.operations.snapshots.states import copy_snapshots, open_state
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.contents import identity, read_shared_storages, uuid_of
-from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica
-from kvorum.replication.transfer.replicas import aside_id, name_suffix
+from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica, aside_id
 from kvorum.replication.transfer.storages import StorageVolumes, conversion_needs
 from kvorum.replication.transfer.target import Receiver
+from kvorum.replication.transfer.volumes import name_suffix
 from kvorum.storage import Storages
 from kvorum.storage.images.operations import convert
 from kvorum.storage.roles.snapshots import Snapshots
@@ -256,11 +256,13 @@ def has_snapshots(storages: Storages, volume: VolumeId) -> bool:
 def point_of(snapshot: tree.Snapshot, renamed: Mapping[str, str], job: str) -> Point:
     """Returns a restore point in a guest's disks as one of the replica ``job``, with ``renamed`` volumes."""
     made_by = tree.point_job(snapshot) or NO_JOB
-    settings = {key: value for key, value in snapshot.settings.items() if key not in ("parent", "snaptime")}
+    omitted = ("parent", "snaptime", tree.IDS)
+    settings = {key: value for key, value in snapshot.settings.items() if key not in omitted}
     return Point(
         id=snapshot.name.removeprefix(PREFIX),
         at=snapshot.taken_at,
         disks={key: renamed[disk.file] for key, disk in snapshot.disks.items() if disk.file in renamed},
         config="".join(f"{key}: {value}\n" for key, value in settings.items()),
+        ids=snapshot.ids,
         job="" if made_by == job else made_by,
     )

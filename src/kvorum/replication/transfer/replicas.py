@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
-import secrets
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
@@ -29,16 +27,14 @@ from kvorum.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.indexes import Indexes, vmid_of
-from kvorum.replication.records.replica import Labels, Point, Replica
+from kvorum.replication.records.replica import Labels, Point, Replica, aside_id
 from kvorum.replication.records.retention import ONE_POINT, Retention
 from kvorum.replication.transfer.messages import KEPT, NO_SNAPSHOTS, Change, Disk, Snapshots
-from kvorum.replication.transfer.volumes import Volumes
+from kvorum.replication.transfer.volumes import Volumes, name_suffix
 from kvorum.storage.errors import NotADiskImage
 
 GiveWay = Callable[[bool], Awaitable[None]]
 """Ends a reader: in any case if the argument is true, and otherwise if it is idle."""
-ASIDE = 900
-"""The lowest job number for a replica that is set aside."""
 
 
 class ReplicationError(KvorumError):
@@ -782,16 +778,6 @@ def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
 
 def _is_same_guest(stored: Replica, blank: Replica) -> bool:
     return stored.vmid == blank.vmid and core.same_guest(stored, blank)
-
-
-def aside_id(vmid: int, taken: Collection[str]) -> str:
-    """Returns the id for a replica that is set aside."""
-    return next(id for number in itertools.count(ASIDE) if (id := f"{vmid}-{number}") not in taken)
-
-
-def name_suffix(job: str, key: str) -> str:
-    """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
-    return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 
 
 async def _await_all(awaitables: Iterable[Awaitable[None]]) -> None:

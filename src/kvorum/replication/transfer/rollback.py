@@ -34,6 +34,7 @@ from kvorum.interface import TaskLog
 from kvorum.keep import going_back
 from kvorum.keep.going_back import Match
 from kvorum.keep.permit import Permit, Thing
+from kvorum.keep.replicas import UNDO_S
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, PointDisk
 from kvorum.operations.rate import RateLimiter
@@ -80,7 +81,7 @@ class Rollback:
         for path in folder.glob(f"*{_WANTED}"):  # before the first run, which might displace the point
             with contextlib.suppress(OSError, ValueError):
                 self._hold(path.name.removesuffix(_WANTED), path.read_text())
-                if abs(time.time() - path.stat().st_mtime) > tree.UNDO_S:
+                if abs(time.time() - path.stat().st_mtime) > UNDO_S:
                     path.unlink()
         self.finisher = Finisher(
             "rollbacks to replicas",
@@ -149,7 +150,7 @@ class Rollback:
             )
 
     def _hold(self, job: str, id: str) -> None:
-        self._sender.wanted[job] = (id, clock.now() + tree.UNDO_S)
+        self._sender.wanted[job] = (id, clock.now() + UNDO_S)
 
     def _has_own_lock(self, config: GuestConfig) -> bool:
         """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
 from kvorum.keep.permit import Permit
+from kvorum.replication.records.replica import PREFIX
 
 
 class Volumes(ABC):
@@ -70,3 +72,8 @@ class Volumes(ABC):
     @abstractmethod
     async def delete_snapshot(self, volume: str, name: str, permit: Permit) -> None:
         """Delete a snapshot."""
+
+
+def name_suffix(job: str, key: str) -> str:
+    """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
+    return f"{PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
