@@ -245,6 +245,9 @@ async def test_the_replicas_in_a_failed_nodes_disks_keep_their_keys_and_ids(thre
     await cluster.run_replication(100)
     assert [await byte_in(cluster, point, key) for key in ("scsi0", "scsi1")] == [1, 2]
     assert cluster["n2"].service(Receiver).replicas.point("100-0", point)[1].ids == ids
+    assert "lost" not in (await migrate(cluster, "n2")).log
+    await go_back(cluster, point, start=0)
+    assert [cluster.read(100, key) for key in ("scsi1", "scsi0")] == [1, 2]
 
 
 async def test_a_node_with_the_previous_release_gets_no_new_key_and_no_promise(three_nodes):

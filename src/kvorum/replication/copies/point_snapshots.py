@@ -233,7 +233,7 @@ def across_migration(
     usable = [each for each in wanted if _can_arrive(each, config, request)][-MAX_SNAPSHOTS:]
     for point in usable:
         note = _note(point, job.id, expires=True)
-        former = _former_volumes(point, config, request)
+        former = _other_volumes(point, config, request)
         seeded = {
             key: point.disks[key]
             for key in sorted((point.disks.keys() - former.keys()) & config.disks.keys() & {*STATE_DISKS})
@@ -270,7 +270,7 @@ def _expired(vmid: int, points: Iterable[Dated], unkept: Collection[str], holds:
 
 def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
     """Returns whether the guest's volumes on the target will have a restore point's snapshot."""
-    former = _former_volumes(point, config, request)
+    former = _other_volumes(point, config, request)
     keys = point.disks.keys() & {*config.disks, *former}
     copied = {disk.key for disk in request.disks if not disk.shared}
 
@@ -279,6 +279,15 @@ def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
         return key in former or is_seeded or point.disks[key] == request.copies.get(key)
 
     return bool(keys) and all(map(has, keys))
+
+
+def _other_volumes(point: Point, config: GuestConfig, request: Request) -> dict[str, str]:
+    """Returns a restore point's volumes by key, except those of the guest's disks with the same keys."""
+    now = {name: key for key, name in request.copies.items() if key in config.disks}
+    moved = {key: now[name] for key, name in point.disks.items() if now.get(name, key) != key}
+    return _former_volumes(point, config, request) | {
+        key: config.disks[new].file for key, new in moved.items()
+    }
 
 
 def _former_volumes(point: Point, config: GuestConfig, request: Request) -> dict[str, str]:
