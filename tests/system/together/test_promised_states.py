@@ -161,7 +161,6 @@ async def test_earlier_replicas_stay_behind_if_a_migration_goes_to_a_storage_wit
     first, second = await point_with(cluster, 1), await point_with(cluster, 2)
     await migrate(cluster, "n2")
     await power(cluster, "stop")
-    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # or the VM would use its replica
     log = (await migrate(cluster, target, targetstorage="san")).log
     assert cluster.config(100).disks["scsi0"].volume.storage == "san"
     await sweep(cluster)
@@ -287,3 +286,14 @@ async def test_the_replicas_in_a_failed_nodes_disks_are_listed_when_it_is_back(t
     await cluster["n2"].boot()
     await copies(cluster, ("last-state", "n2"), kind="last-state")
     assert point in await listed(cluster)
+
+
+async def test_a_migration_to_the_jobs_target_goes_to_the_storage_that_the_user_names(three_nodes):
+    await (cluster := three_nodes).add_lvm()
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    point = await point_with(cluster, 1)
+    await power(cluster, "stop")
+    await migrate(cluster, "n2", targetstorage="san")
+    assert cluster.config(100).disks["scsi0"].volume.storage == "san"
+    assert await byte_in(cluster, point) == 1

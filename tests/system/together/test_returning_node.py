@@ -50,6 +50,20 @@ async def test_after_a_rescue_a_node_keeps_the_disks_that_the_guest_has_really_u
     assert cluster.read(100, "scsi1") == 7
 
 
+@pytest.mark.xfail(strict=True, reason="a kept replica has only the disks that the guest still has")
+async def test_after_a_rescue_the_kept_replica_has_a_disk_that_the_rescuer_has_never_seen(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.replicate(100, "n2")
+    known = await fall_asleep(cluster)
+    await cluster.run("POST", f"{cluster.vm(100)}/config", {"scsi1": LOCAL})
+    await rescue(cluster, known)
+    (state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")
+    await cloned(cluster, state, 200)
+    assert "vm-100-disk-1.qcow2" in cluster["n1"].images()
+    assert "scsi1" in cluster.config(200).disks
+
+
 async def test_after_a_rescue_the_disk_of_another_guest_with_the_same_id_stays_as_it_is(three_nodes):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL)

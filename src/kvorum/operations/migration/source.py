@@ -28,6 +28,7 @@ from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, result
 from kvorum.core.waiting import until_done
 from kvorum.guests import disk_ids
@@ -229,6 +230,13 @@ class Migration:
         """
         if self._replica is None:
             return
+        if key := self._wanted_elsewhere(self._replica):
+            why = f"the replica of {key} is not on the chosen storage"
+            if self._turn is not None:
+                raise LeavesSync(why)
+            self._log.line(f"{why}, so the disks are copied completely")
+            self._replica = None
+            return
         if self._turn is None and not await self._services.copies.is_current(
             self._options.vmid, self._replica
         ):
@@ -256,6 +264,14 @@ class Migration:
             self._log.line(
                 f"the replica of {', '.join(others)} is not used, because the replica lacks snapshots"
             )
+
+    def _wanted_elsewhere(self, replica: Copy) -> str:
+        """Returns the key of a disk that the user sends to another storage than its replica's, or ""."""
+        for disk in (each for each in self._request.disks if each.key in replica.volumes):
+            volumes = (disk.volid, replica.volumes[disk.key])
+            if disk.storage not in (VolumeId.parse(each).storage for each in volumes):
+                return disk.key
+        return ""
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
