@@ -20,7 +20,7 @@ TOURS = {
         change-job rules=2; fail-over; switch-on; replicate
         delete-copy state=last-state force=1; recover; delete-job keep=1
     """,
-    "ha": "create two=0; replicate; power; ha-move; ha-fail-over; switch-on",
+    "ha": "create two=0; replicate; power; ha-move live=1; ha-fail-over; switch-on",
     "backups": """
         create two=0; first: back-up job=daily copy=1; pin on=n2; write; second: back-up job=daily copy=1
         test-backup state=second; write; back-up job=daily copy=1; prune-backups; delete-backup-job
