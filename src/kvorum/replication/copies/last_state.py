@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 
 import msgspec
 
+from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError
@@ -211,7 +212,8 @@ class LastStates(Keeper):
             record and store.node in (record.primary, record.promotion and record.promotion.node)
         ):
             return
-        if record is None and {*store.membership.nodes} - {*store.membership.online}:
+        is_any_absent = bool({*store.membership.nodes} - {*store.membership.online})
+        if record is None and is_any_absent and not is_test_vm(vmid):
             return  # an absent node may still have the record, and go on with it
         known = {name for state in await self.of(vmid) for name in state.unchanged_volumes.values()}
         for each in (each for each in failover.of(store, vmid) if each.settled and each.source == store.node):
