@@ -1,5 +1,6 @@
 """Tests that going back and restoring keep the present state whole, and for a day that has really passed."""
 
+import subprocess
 import time
 from types import SimpleNamespace
 
@@ -330,3 +331,40 @@ async def test_an_earlier_guests_volume_is_not_offered(three_nodes, is_older):
         nodes.patch.setattr(listing, "identities", SimpleNamespace(read=lambda *_: later))
     (entry,) = await entries(nodes, kind="disks")
     assert ("go-back" in entry["actions"], "earlier" in entry) == (not is_older, is_older)
+
+
+def images_with(nodes, snapshot_name):
+    """Returns the images on all nodes and storages that have a snapshot."""
+    return [
+        image
+        for image in nodes.root.rglob("vm-100-*.qcow2")
+        if snapshot_name in subprocess.check_output(["qemu-img", "snapshot", "-lU", image], text=True)
+    ]
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the old image goes with only a warning")
+@pytest.mark.parametrize(
+    ("method", "parameters"),
+    [
+        ("move_disk", {"disk": "scsi0", "storage": "shared", "delete": 1}),
+        ("migrate", {"target": "n2", "with-local-disks": 1}),
+    ],
+)
+async def test_a_snapshot_of_another_program_outlasts_the_disks_move(three_nodes, method, parameters):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    image = nodes.image("n1", nodes.config(100).disks["scsi0"].volume)
+    subprocess.run(["qemu-img", "snapshot", "-c", "by-hand", image], check=True)
+    await nodes.run("POST", f"{nodes.vm(100)}/{method}", parameters)
+    assert images_with(nodes, "by-hand")
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="such a guest gets no snapshot for an undo")
+async def test_a_restore_over_a_guest_with_a_missing_disk_keeps_the_other_disk(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
+    backup = await back_up(nodes)
+    await snapshot(nodes, "newer")
+    nodes.image("n1", nodes.config(100).disks["scsi1"].volume).unlink()
+    await restore(nodes, backup)
+    assert images_with(nodes, "newer")
