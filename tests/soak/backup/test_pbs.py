@@ -390,13 +390,13 @@ async def test_a_restore_test_keeps_its_result_on_the_server(site, monkeypatch):
 
 
 async def test_without_the_right_to_prune_the_new_backup_stays(site):
-    site.server.plant(("site/a", "vm", "100", 1773435604), {"qemu-server.conf": ""})
+    await site.save()
     site.server.privileges.remove("Datastore.Prune")
     with pytest.raises(BackupError):
         await site.save(**KEEP_ONE)
     assert "the new backup is good, but the older ones were not pruned" in site.log.text
     assert "give it the privilege Datastore.Prune on /datastore/store1/site/a" in site.log.text
-    assert len(await site.volumes()) == 2 and site.news.good == [100]
+    assert len(await site.volumes()) == 2 and site.news.good == [100, 100]
 
 
 async def test_a_backup_waits_for_a_lock_and_is_good_even_without_notes_and_protection(site, monkeypatch):

@@ -20,6 +20,7 @@ from kvorum.backup.restore import live
 from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.core import reconciler
 from kvorum.operations.disk_move import mirror
+from kvorum.operations.migration import source as migration_source
 from kvorum.operations.migration.history_sender import HistorySender
 from kvorum.qemu import seeding
 from kvorum.storage import Source
@@ -202,20 +203,20 @@ async def test_a_compressed_backup_is_stopped_at_the_reserve(three_nodes: ThreeN
 
 async def test_a_migration_is_stopped_at_the_reserve(three_nodes: ThreeNodes) -> None:
     cluster, small = three_nodes, await small_storage(three_nodes, room_mib=20)
-    send = HistorySender.send_present
+    mirror = migration_source.mirror_disks
 
     async def after_more_writes(*arguments: Any) -> None:
         await write(cluster, 2, 8, 56)
-        await send(*arguments)
+        await mirror(*arguments)
 
-    cluster.patch.setattr(HistorySender, "send_present", after_more_writes)
+    cluster.patch.setattr(migration_source, "mirror_disks", after_more_writes)
     with pytest.raises(TaskFailed, match="the copy was stopped: storage 'small' on node 'n2'"):
         await cluster.run(
             "POST", "/nodes/n1/qemu/100/migrate", {**LIVE, "targetstorage": "small", "bwlimit": 8192}
         )
     assert cluster.runs_on(100) == "n1" and not small.images()
     small.room = 70 * MIB  # fits only if the failed migration has given its share back
-    cluster.patch.setattr(HistorySender, "send_present", send)
+    cluster.patch.setattr(migration_source, "mirror_disks", mirror)
     await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {**LIVE, "targetstorage": "small"})
 
 
