@@ -95,6 +95,10 @@ FAULTS = {
         create two=0; back-up; write; replicate rules=3; write; migrate to=n2; restore; fail-over; switch-on
         replicate
     """,
+    "replicas with future dates displace no newer ones after a failover": """
+        create two=0; set-clock days=365; replicate rules=3; write; replicate; write; migrate to=n2
+        set-clock days=0; write; replicate; write; replicate; write; fail-over; switch-on; write; replicate
+    """,
     "an undo has the raw disk that it has kept": """
         create two=0; snapshot; add-disk qcow2=0; undo: go-back; attach; write; go-back state=undo
     """,

@@ -63,7 +63,8 @@ class Retention:
 
         Times only join the two lists, and place a point in its hour or day. So a wrong clock never costs
         the newest point, which is the replica's last, unless the caller gives ``now`` because no run has just
-        ended. If a time contradicts the order, a point also stays if it would with ``in_disks`` as the older.
+        ended. If a time contradicts the order, a point also stays if it would with ``in_disks`` as the older,
+        or with the points from the future as the oldest.
         """
         in_disks, last = [*in_disks], len(in_replica) - (now is None)
         merged = [
@@ -74,6 +75,8 @@ class Retention:
         times = [*(int(each.at) for each in merged), now or math.inf]
         if in_disks and times != sorted(times):
             expired &= self._unkept([*in_disks, *in_replica])
+            present = int(merged[-1].at if now is None else now)
+            expired &= self._unkept(sorted(merged, key=lambda each: int(each.at) <= present))
         return expired
 
     def _unkept(self, oldest_first: Sequence[Dated]) -> set[str]:
