@@ -181,7 +181,7 @@ async def test_a_wrong_clock_expires_no_kept_snapshot_and_one_gives_way_for_spac
     await nodes.create(100, scsi0=LOCAL)
     backup = await back_up(nodes)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tree, "UNDO_S", -DAY_S)  # as with a clock that is two days behind
+        patch.setattr("kvorum.operations.snapshots.undo.UNDO_S", -DAY_S)  # as if the clock were behind
         await go_back(nodes, backup)
     (entry,) = await entries(nodes, kind="snapshot")
     await after_hours(nodes, 23)
