@@ -93,6 +93,10 @@ class NodeVersions(NamedTuple):
         """Returns whether all nodes, including offline ones, support the feature."""
         return not self._nodes_lacking(feature)
 
+    def has(self, node: str, feature: Feature) -> bool:
+        """Returns whether one node supports the feature."""
+        return all(entry.node != node for entry in self._nodes_lacking(feature))
+
     def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         lacking = self._nodes_lacking(feature)

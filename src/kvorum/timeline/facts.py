@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import TODAYS_FORMS, NodeVersions
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.ids import VolumeId
 from kvorum.guests import firewall, replaced_disks
 from kvorum.guests import snapshot_tree as tree
@@ -76,8 +76,7 @@ def can_keep_disks(ctx: Context, node: str) -> bool:
 
     The previous release refuses the parameter for that.
     """
-    nodes = [each for each in node_versions(ctx.store).nodes if each.node == node]
-    return NodeVersions(nodes).all_have(TODAYS_FORMS)
+    return node_versions(ctx.store).has(node, TODAYS_FORMS)
 
 
 async def _for_replica(ctx: Context, target: Target, facts: Facts) -> Facts:

@@ -255,7 +255,7 @@ async def test_a_node_with_the_previous_release_gets_no_new_key_and_no_promise(t
     await add_job(cluster, 0, "n2", "keep-last=9")
     await point_with(cluster, 1)
     point = await point_with(cluster, 2)
-    cluster.patch.setattr(NodeVersions, "all_have", lambda *_: False)
+    cluster.patch.setattr(NodeVersions, "_nodes_lacking", lambda versions, feature: list(versions.nodes))
     await cluster["n1"].kill()
     assert "kept-on-node" not in await go_back(cluster, point, start=0, **OFF)
     text = cluster.config(100).document.render()
