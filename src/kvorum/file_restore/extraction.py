@@ -83,7 +83,7 @@ def _left_out(config: ContainerConfig, path: Path) -> list[Mount]:
     mounts = sorted(config.mounts.values(), key=lambda mount: mount.path)
     above = [mount for mount in mounts if path.is_relative_to(mount.path)]
     below = [mount for mount in mounts if path in Path(mount.path).parents]
-    return [mount for mount in (*above[-1:], *below) if not mount.backup]
+    return [mount for mount in (*above[-1:], *below) if not mount.is_archived]
 
 
 async def from_source(peers: Peers, node: str, name: Name, path: Path, files: Path, log: TaskLog) -> None:

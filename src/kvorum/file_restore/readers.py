@@ -142,7 +142,7 @@ class Readers:
         """Read a container's tar archive."""
         box = Sandbox(memory_bytes=2 << 30, reads=[*_CODE, archive], opens_any_owner=True)
         request = OpenContainer(
-            [each.path for each in config.mounts.values() if not each.backup], str(archive)
+            [each.path for each in config.mounts.values() if not each.is_archived], str(archive)
         )
         async with started(box.command(programs.worker(_MAIN)), request) as reader:
             yield reader

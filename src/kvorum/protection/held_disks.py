@@ -26,4 +26,4 @@ async def read(kind: StorageKind, volume: VolumeId, vmid: int) -> tuple[str, ...
 
 
 def _of_container(vmid: int, text: str) -> tuple[str, ...]:
-    return tuple(key for key, mount in ContainerConfig.parse(vmid, text).mounts.items() if mount.backup)
+    return tuple(key for key, mount in ContainerConfig.parse(vmid, text).mounts.items() if mount.is_archived)

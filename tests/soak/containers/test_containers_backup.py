@@ -62,7 +62,7 @@ async def restored(nodes: ThreeNodes, volume: str) -> Path:
 
 
 async def test_a_running_container_gets_a_tar_archive_that_restores(cluster: ThreeNodes) -> None:  # noqa: F811
-    await create(cluster, mp0="local:0.02,mp=/srv/a,backup=1", mp1="local:0.02,mp=/srv/b")
+    await create(cluster, mp0="local:0.02,mp=/srv/a", mp1="local:0.02,mp=/srv/b,backup=0")
     await add_lines(cluster, "mp2: /usr/share,mp=/host\nlxc.cap.drop: sys_time\n")
     await cluster.store.write("firewall/200.fw", "[OPTIONS]\nenable: 0\n")
     await cluster.run("POST", f"{CT}/status/start")
@@ -98,7 +98,7 @@ async def test_a_running_container_gets_a_tar_archive_that_restores(cluster: Thr
 
 
 async def test_extracting_names_the_mount_points_that_the_backup_lacks(cluster: ThreeNodes) -> None:  # noqa: F811
-    await create(cluster, mp0="local:0.02,mp=/srv/a", mp1="local:0.02,mp=/srv/a/b,backup=1")
+    await create(cluster, mp0="local:0.02,mp=/srv/a,backup=0", mp1="local:0.02,mp=/srv/a/b")
     await cluster.run("POST", DUMP, {"vmid": 200})
     (backup,) = await backups(cluster, "local")
     for number, (path, warns) in enumerate({"/srv": 1, "/srv/a": 1, "/srv/a/b": 0, "/etc": 0}.items()):
@@ -109,11 +109,11 @@ async def test_extracting_names_the_mount_points_that_the_backup_lacks(cluster: 
 
 
 async def test_a_volume_joins_the_backups_without_a_restart(cluster: ThreeNodes) -> None:  # noqa: F811
-    await create(cluster, mp0="local:0.02,mp=/srv")
+    await create(cluster, mp0="local:0.02,mp=/srv,backup=0")
     await cluster.run("POST", f"{CT}/status/start")
     (root_of(cluster, "n1", key="mp0") / "data").write_text("x")
     config = await cluster.call("GET", f"{CT}/config")
-    await cluster.call("PUT", f"{CT}/config", {"mp0": f"{config['mp0']},backup=1"})
+    await cluster.call("PUT", f"{CT}/config", {"mp0": config["mp0"].replace(",backup=0", "")})
     await cluster.run("POST", DUMP, {"vmid": 200})
     with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         assert "./srv/data" in archive.getnames()

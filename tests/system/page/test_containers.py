@@ -13,7 +13,7 @@ from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(120)
 PATH = "/nodes/pve/lxc/130"
-MOUNTS = {"mp0": "/mnt/media,mp=/media", "mp1": "local:130/vm-130-disk-1.raw,mp=/cache,size=1G"}
+MOUNTS = {"mp0": "/mnt/media,mp=/media", "mp1": "local:130/vm-130-disk-1.raw,mp=/cache,backup=0,size=1G"}
 BOUND = "The bind mount mp0 (/mnt/media) is in no backup, snapshot or replica."
 
 
@@ -156,7 +156,7 @@ def test_protection_gives_a_container_ha_once_its_bind_mount_is_shared(page: Pag
     dialog.get_by_role("link", name="Open Resources").click()
     choose(page, "Mount point mp1", "Edit")
     page.get_by_label("Include in backups").check()
-    assert save(page, server) == {"mp1": f"{MOUNTS['mp1']},backup=1"}
+    assert save(page, server) == {"mp1": MOUNTS["mp1"].replace(",backup=0", "")}
     choose(page, "Directory of the node mp0", "Edit")
     page.get_by_label("Shared").check()
     assert save(page, server) == {"mp0": f"{MOUNTS['mp0']},shared=1"}
@@ -194,7 +194,7 @@ def test_resources_are_added_enlarged_and_reverted(page: Page, server: Any) -> N
     visit(page, "130/hardware")
     add(page, "Mount point")
     page.get_by_label("Path in the container").fill("/data")
-    assert save(page, server) == {"mp0": "shared:8,mp=/data,backup=1,format=qcow2"}
+    assert save(page, server) == {"mp0": "shared:8,mp=/data,format=qcow2"}
     choose(page, "Root volume rootfs", "Enlarge…")
     page.locator("#size").fill("2")
     assert save(page, server, "Enlarge…") == {"disk": "rootfs", "size": "+2G"}

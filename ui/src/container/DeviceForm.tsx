@@ -120,6 +120,7 @@ function Mount(props: Props) {
   const { key, before, toSettings } = useSetting(props, "mp", "volume");
   const isBound = props.form === "bind";
   const isNewVolume = !isBound && props.editedKey === undefined;
+  const included = isOn(before.backup) ? "1" : "";
   const hasOwnMap = ![undefined, "passthrough"].includes(before.idmap);
   return (
     <Frame
@@ -129,7 +130,7 @@ function Mount(props: Props) {
         gib: "8",
         ...before,
         owners: before.idmap === "passthrough" ? "1" : "0",
-        backup: isOn(before.backup) ? "1" : "0",
+        backup: isOn(before.backup ?? "1") ? "1" : "0",
         shared: isOn(before.shared) ? "1" : "0",
       }}
       fields={() => [
@@ -153,8 +154,8 @@ function Mount(props: Props) {
       toSettings={({ storage = "", gib = "", owners, ro, shared, backup, ...options }) =>
         toSettings({
           ...options,
-          ...(isBound ? { shared: flag(shared) } : { backup: flag(backup) }),
-          ...(isNewVolume && { volume: `${storage}:${gib}`, backup: "1", format: formatOn(storage) }),
+          ...(isBound ? { shared: flag(shared) } : { backup: backup === "1" ? included : "0" }),
+          ...(isNewVolume && { volume: `${storage}:${gib}`, format: formatOn(storage) }),
           ...(owners !== undefined && { idmap: owners === "1" ? "passthrough" : "" }),
           ro: flag(ro),
           previous: "", // only an unused volume has this mark

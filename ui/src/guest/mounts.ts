@@ -4,7 +4,7 @@ import type { GuestConfig } from "../api/types";
 import { readProperties } from "./properties";
 
 export interface MountGap {
-  /** `local` is a bind mount without `shared=1`. `noBackup` is a volume without `backup=1`. */
+  /** `local` is a bind mount without `shared=1`. `noBackup` is a volume with `backup=0`. */
   kind: "local" | "shared" | "noBackup";
   /** The key, and the node's directory or the volume's path in the container, such as "mp0 (/mnt/media)". */
   name: string;
@@ -26,7 +26,7 @@ export function mountGaps(config: GuestConfig = {}): MountGap[] {
   return Object.entries(config).flatMap(([key, value]): MountGap[] => {
     if (key === "lxc.mount.entry") return rawBinds(key, String(value));
     if (!/^mp\d+$/.test(key)) return [];
-    const { volume = "", mp = volume, shared, backup } = readProperties(String(value), "volume");
+    const { volume = "", mp = volume, shared, backup = "1" } = readProperties(String(value), "volume");
     if (volume.startsWith("/"))
       return [{ kind: isOn(shared) ? "shared" : "local", name: `${key} (${volume})` }];
     return isOn(backup) ? [] : [{ kind: "noBackup", name: `${key} (${mp})` }];

@@ -31,7 +31,7 @@ def log_mounts(config: ContainerConfig, log: InfoLog) -> None:
         if mount.backup:
             log.line(detail(f"including mount point {key} ('{mount.path}') in backup"))
         else:
-            reason = "it lacks backup=1" if mount.source is Source.VOLUME else "not a volume"
+            reason = "backup=0" if mount.source is Source.VOLUME else "not a volume"
             log.line(
                 f"excluding {mount.source.value} {key} ('{mount.path}', from '{mount.disk.file}') from "
                 f"backup ({reason})"
@@ -43,6 +43,7 @@ def log_mounts(config: ContainerConfig, log: InfoLog) -> None:
 def config_text(config: ContainerConfig, omitted: Collection[str]) -> str:
     """Returns pct.conf: the notes, the settings and the raw lines, without snapshots and pending changes."""
     settings = {key: value for key, value in config.settings.items() if key not in omitted}
+    settings |= {key: mount.archived_setting for key, mount in config.mounts.items() if mount.backup}
     notes = {"description": text} if (text := config.document.description) else {}
     raw = "".join(f"{line.key}: {line.value}".rstrip() + "\n" for line in config.raw)
     return ContainerConfig.parse(config.vmid, "").edit(settings | notes).document.render() + raw
@@ -51,7 +52,7 @@ def config_text(config: ContainerConfig, omitted: Collection[str]) -> str:
 def excluded(config: ContainerConfig, options: BackupOptions) -> tuple[str, ...]:
     """Returns the patterns of the files that a tar archive leaves out.
 
-    No standard pattern hides the files of a mount point that has ``backup=1``.
+    No standard pattern hides the files of a mount point that the backup includes.
     """
     wanted = [f"{mount.path}/file" for mount in config.mounts.values() if mount.backup]
     standard = (each for each in STANDARD_EXCLUDES if not fnmatch.filter(wanted, each))

@@ -34,7 +34,7 @@ def settle(volume: Path, covered: int | None, root_uid: int) -> bool:
 def remember_owner(volume: Path, covered: int, root_uid: int) -> None:
     """Give a bare mount point the owner and mode of its volume. This blocks.
 
-    A volume that takes its place gets them back, such as the empty one after a restore without ``backup=1``.
+    A volume that takes its place gets them back, such as the empty one after a restore that lacks its files.
     """
     top, folder = volume.stat(), Path(f"/proc/self/fd/{covered}")
     with contextlib.suppress(OSError):  # it is read-only

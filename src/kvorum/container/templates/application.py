@@ -75,7 +75,7 @@ class Folder:
         """Returns the value for ``mpN``."""
         if self.source.startswith("/"):
             return f"{self.source},mp={self.path}" + ",ro=1" * self.read_only
-        return f"{storage}:{self.source},mp={self.path},backup=1"
+        return f"{storage}:{self.source},mp={self.path}"
 
 
 def is_lasting(path: str) -> bool:

@@ -118,7 +118,31 @@ class Mount:
     @property
     def backup(self) -> bool:
         """Whether backups contain it: the root volume always, a path on the node never."""
-        return self.source is Source.VOLUME and (self.key == ROOT or self.disk.flag("backup"))
+        return self.source is Source.VOLUME and (self.key == ROOT or self.disk.flag("backup", True))
+
+    @property
+    def is_archived(self) -> bool:
+        """For a mount point in a backup's configuration: whether that backup has its files.
+
+        There, only ``backup=1`` says so, as in the backups of Proxmox VE.
+        """
+        return self.backup and (self.key == ROOT or "backup" in self.disk.options)
+
+    @property
+    def archived_setting(self) -> str:
+        """The setting for a backup's configuration, which says ``backup=1`` if the backup has the files.
+
+        The added option stands last, where the user's own never does. So ``unarchived`` can remove it.
+        """
+        return str(self.disk) + ",backup=1" * (self.backup and not self.is_archived)
+
+    def unarchived(self, setting: str) -> Disk:
+        """Returns the disk without what ``archived_setting`` has added to its ``setting`` in a backup.
+
+        Terraform replaces a container whose mount point has an option that it has not sent.
+        """
+        is_added = self.backup and setting.endswith(",backup=1")
+        return Disk.parse(setting.removesuffix(",backup=1")) if is_added else self.disk
 
     @property
     def replicate(self) -> bool:

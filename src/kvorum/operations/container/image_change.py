@@ -417,7 +417,7 @@ def _mount_points(config: ContainerConfig, folders: list[str]) -> dict[str, dict
     options: dict[str, dict[str, str]] = {}
     for folder in folders:
         key = free_key("mp", {*config.settings, *options})
-        options[key] = {"mp": folder, "backup": "1", **inherited}
+        options[key] = {"mp": folder, **inherited}
         with contextlib.suppress(ValueError):
             text = config.schema.normalize(key, str(replace(config.disks[ROOT], options=options[key])))
             if Mount.parse(key, text).path == folder:

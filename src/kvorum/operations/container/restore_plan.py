@@ -40,6 +40,8 @@ class Restored:
     empty: frozenset[str]
     """The paths of the volumes that the backup has left out. The backup has only the old files that those
     volumes were hiding, which must not come back as their data."""
+    absent: frozenset[str]
+    """The keys of the backup's mount points whose files it lacks."""
 
 
 def plan_of(
@@ -76,7 +78,7 @@ def plan_of(
     settings = {k: v for k, v in merged.settings.items() if k not in _OMITTED and not k.startswith("unused")}
     for key, mount in merged.mounts.items():
         if key not in changes:
-            settings[key], warning = _from_backup(mount, options, present, has_storage)
+            settings[key], warning = _from_backup(mount, merged.settings[key], options, present, has_storage)
             warnings += [f"{key}: {warning}"] if warning else []
     if options.unique:
         cards = {key: card for key, card in merged.cards.items() if key not in changes}
@@ -90,7 +92,7 @@ def plan_of(
     untouched = {key: mount.path for key, mount in config.mounts.items() if mount.disk.new_size_gib is None}
     if ROOT in untouched:
         raise ParameterError({ROOT: "a restore needs a new root volume; write STORAGE:GIB, such as local:8"})
-    backed_up = {mount.path for mount in saved.mounts.values() if mount.backup}
+    backed_up = {mount.path for mount in saved.mounts.values() if mount.is_archived}
     for key, top in untouched.items():
         for path in sorted(path for path in backed_up if f"{path}/".startswith(f"{top}/")):
             warnings.append(f"{key}: the backup's files in {path} are not restored, as this is no new volume")
@@ -101,12 +103,13 @@ def plan_of(
         )
         config = config.with_unused(Disk(str(volume), {}))
     qcow2 = frozenset(key for key, mount in saved.mounts.items() if mount.disk.file.endswith(".qcow2"))
-    return Restored(config, untouched, tuple(warnings), qcow2, _left_empty(saved, config, backed_up))
+    absent = frozenset(key for key, mount in saved.mounts.items() if not mount.is_archived)
+    return Restored(config, untouched, tuple(warnings), qcow2, _left_empty(saved, config, backed_up), absent)
 
 
 def _left_empty(saved: ContainerConfig, new: ContainerConfig, backed_up: set[str]) -> frozenset[str]:
     """Leaves out a folder that has a volume with a backup below it."""
-    paths = {saved.mounts[key].path for key in saved.left_out_of_backups if key != ROOT}
+    paths = {mount.path for mount in saved.mounts.values() if mount.volume and not mount.is_archived}
     paths &= {mount.path for mount in new.mounts.values()}
     return frozenset(top for top in paths if not any(f"{path}/".startswith(f"{top}/") for path in backed_up))
 
@@ -118,12 +121,16 @@ def _as_new(disk: Disk, storage: str, size_bytes: int) -> Disk:
 
 
 def _from_backup(
-    mount: Mount, options: RestoreOptions, present: ContainerConfig | None, has_storage: Callable[[str], bool]
+    mount: Mount,
+    setting: str,
+    options: RestoreOptions,
+    present: ContainerConfig | None,
+    has_storage: Callable[[str], bool],
 ) -> tuple[str, str]:
     """Returns the setting for one of the backup's mount points, and a warning if it gets no files."""
     if mount.source is not Source.VOLUME and mount.key != ROOT:
         return str(mount.disk), ""
-    for old in present.mounts.values() if present and mount.key != ROOT and not mount.backup else ():
+    for old in present.mounts.values() if present and mount.key != ROOT and not mount.is_archived else ():
         if old.path == mount.path and old.volume is not None:
             return str(old.disk), f"{mount.path} is not in the backup, so the container keeps '{old.volume}'"
     if not (size_bytes := mount.disk.size_bytes):
@@ -131,9 +138,9 @@ def _from_backup(
         raise GuestError(f"{mount.key}: the backup does not say how large the volume is; add {example}")
     original = mount.volume.storage if mount.volume is not None else ""
     storage = options.storage or (original if has_storage(original) else DEFAULT_STORAGE)
-    is_empty = mount.key != ROOT and not mount.backup
-    warning = f"{mount.path} is not in the backup (backup=0), so its volume is empty" if is_empty else ""
-    return str(_as_new(mount.disk, storage, size_bytes)), warning
+    is_empty = mount.key != ROOT and not mount.is_archived
+    warning = f"{mount.path} is not in the backup, so its volume is empty" if is_empty else ""
+    return str(_as_new(mount.unarchived(setting), storage, size_bytes)), warning
 
 
 def _without_mac(card: str) -> str:

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from container_files import make_archive, member
 
+from kvorum.backup.vzdump.containers import config_text
 from kvorum.container.inside import backups
 from kvorum.core.errors import KvorumError
 from kvorum.guests.container_config import ContainerConfig
@@ -46,7 +47,7 @@ def test_volumes_are_made_anew_and_snapshots_are_left_out() -> None:
         "mp2: /srv/media,mp=/media\nnet0: name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:01,ip=dhcp,type=veth\n"
         "rootfs: fast:8,mountoptions=noatime\nunprivileged: 1\nlxc.cap.drop:\nlxc.cap.drop: sys_time\n"
     )
-    assert plan.warnings == ("mp1: /cache is not in the backup (backup=0), so its volume is empty",)
+    assert plan.warnings == ("mp1: /cache is not in the backup, so its volume is empty",)
 
 
 def test_options_replace_the_backups_settings() -> None:
@@ -79,8 +80,22 @@ def test_an_overwritten_container_keeps_the_volumes_that_the_backup_lacks() -> N
     assert "old:vm-100-disk-1" in [disk.file for disk in bound.unused.values()]
 
 
-@pytest.mark.parametrize("path", ["/data", "/data/below", "/cache", "/later"])
-@pytest.mark.parametrize("flag", ["", ",backup=0"])
+@pytest.mark.parametrize("flag", ["", ",backup=1", ",backup=0"])
+def test_a_backup_says_what_it_has_and_its_restore_adds_no_option(flag: str) -> None:
+    text = f"rootfs: fast:vm-100-disk-0,size=1G\nmp0: fast:vm-100-disk-1,mp=/data{flag},size=1G\n"
+    saved = config_text(ContainerConfig.parse(100, text), ())
+    is_included = flag != ",backup=0"
+    assert saved.count("backup=1") == is_included
+    plan = planned(saved)
+    assert plan.config.settings["mp0"] == f"fast:1,mp=/data{flag}"
+    assert plan.absent == (set() if is_included else {"mp0"})
+
+
+@pytest.mark.parametrize(
+    ("path", "flag"),
+    [("/data", ",backup=0")]
+    + [(path, flag) for path in ("/data/below", "/cache", "/later") for flag in ("", ",backup=0")],
+)
 def test_an_overwritten_container_keeps_a_volume_that_backups_leave_out(path: str, flag: str) -> None:
     config = planned(present=f"rootfs: old:vm-100-disk-0\nmp0: old:vm-100-disk-1,mp={path}{flag}\n").config
     files = [disk.file for disk in (config.disks | config.unused).values()]
