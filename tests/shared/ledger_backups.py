@@ -56,7 +56,10 @@ class BackupOperations(User):
             unset = {} if "second-node" in options else {"delete": "second-node"}
             await self._do("PUT /cluster/backup/{id}", {**options, **unset}, id=id)
         else:
-            await self._do("POST /cluster/backup", {"id": id, "schedule": NEVER, **options})
+            await self._do(
+                "POST /cluster/backup",
+                {"id": id, "schedule": NEVER, "second-copy": 0, "settings": 0, **options},
+            )
 
     async def _delete_backup_job(self) -> None:
         """Its backups stay, and no other job takes them over."""

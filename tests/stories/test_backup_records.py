@@ -39,7 +39,7 @@ class Backups:
 
     async def add_job(self, id: str, rules: str) -> None:
         job = {"id": id, "vmid": 100, "storage": "local", "schedule": "2099-01-01", "prune-backups": rules}
-        await self.nodes.call("POST", "/cluster/backup", job)
+        await self.nodes.call("POST", "/cluster/backup", job | {"second-copy": 0, "settings": 0})
 
     async def run(self, notes: str, job: str = "", keep: int = 1, **more: object) -> None:
         self.now += DAY

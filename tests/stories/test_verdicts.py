@@ -41,7 +41,9 @@ async def problems(cluster: ThreeNodes) -> list[str]:
 async def protect(cluster: ThreeNodes, storage: str) -> None:
     await cluster.create(100, HOME, name="web", scsi0="local:0.001")
     await cluster.call(
-        "POST", "/cluster/backup", {"vmid": 100, "storage": storage, "schedule": "02-29 03:00"}
+        "POST",
+        "/cluster/backup",
+        {"vmid": 100, "storage": storage, "schedule": "02-29 03:00", "second-copy": 0},
     )
     await backup_is(cluster, "backup-pending")
     await cluster.run("POST", f"/nodes/{HOME}/vzdump", {"vmid": 100, "storage": storage})

@@ -44,6 +44,11 @@ async def write(request: web.Request) -> web.Response:
     return data(None)
 
 
+async def run(request: web.Request) -> web.Response:
+    lines = [f"job '{request.match_info['id']}' has backed up all its guests"]
+    return data(request.app[WORLD].begin("pve", "backupjob", "", lines, lambda: None))
+
+
 async def uncovered(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     rows = [{"vmid": vmid, "type": "qemu", "name": guest["name"]} for vmid, guest in world.guests.items()]
@@ -57,4 +62,5 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{path}/{{id}}", read)
     app.router.add_get(f"{api}/cluster/backup-info/not-backed-up", uncovered)
     app.router.add_post(path, write)
+    app.router.add_post(f"{api}/kvorum/backup-jobs/{{id}}/run", run)
     app.router.add_put(f"{path}/{{id}}", write)

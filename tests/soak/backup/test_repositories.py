@@ -32,7 +32,11 @@ RUN = {"vmid": 100, "storage": STORAGE}
 async def with_job(nodes: ThreeNodes, data_mib: int = 16, **options: object) -> KnownGuest:
     nodes.patch.setattr("kvorum.protection.backup_lister.REST", 0)
     await add_repositories(nodes)
-    await nodes.call("POST", "/cluster/backup", {"id": "nightly", "schedule": "02:00", **RUN, **options})
+    await nodes.call(
+        "POST",
+        "/cluster/backup",
+        {"id": "nightly", "schedule": "02:00", "settings": 0, "second-copy": 0, **RUN, **options},
+    )
     return await KnownGuest(nodes, 100, data_mib + 4).create(data_mib)
 
 

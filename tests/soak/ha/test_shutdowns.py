@@ -142,7 +142,7 @@ def test_twenty_guests_return_after_a_shutdown_and_after_a_power_cut_during_thei
         ha.run_ok("n1", "ha-manager", "add", str(vmid))
 
     job = ("--vmid", ",".join(map(str, vmids)), "--storage", "local", "--schedule", "2099-1-1")
-    ha.run_ok("n1", "pvesh", "create", "/cluster/backup", *job)
+    ha.run_ok("n1", "pvesh", "create", "/cluster/backup", *job, "--second-copy", "0")
 
     def wait_until_all_run(node: str) -> None:
         started = f"ha-manager status | grep -c 'vm:9.. ({node}, started)' | grep -qx {len(vmids)}"

@@ -118,7 +118,9 @@ def test_each_job_shows_its_own_result(root: Page, cluster: ServedCluster) -> No
     nodes, dialog, folder = cluster.nodes, root.get_by_role("dialog"), cluster.nodes.root / "usb"
     usb = {"storage": "usb", "type": "dir", "path": str(folder), "content": "backup", "shared": 1}
     cluster.run(nodes.call("POST", "/storage", usb))
-    cluster.run(nodes.call("POST", "/cluster/backup", {"id": "weekly", "storage": "usb", **RARELY}))
+    cluster.run(
+        nodes.call("POST", "/cluster/backup", {"id": "weekly", "storage": "usb", "second-copy": 0, **RARELY})
+    )
     failing = {"vmid": 100, "storage": "usb", "job-id": "weekly", "script": shutil.which("false")}
     assert not cluster.run(nodes.wait(cluster.run(nodes.call("POST", "/nodes/n1/vzdump", failing)))).succeeded
     cluster.run(nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": STORAGE, "job-id": "nightly"}))

@@ -106,7 +106,7 @@ def test_a_stopped_vm_on_shared_storage_needs_no_replica_and_stays_off(page: Pag
     dialog.get_by_role("checkbox", name="Backup").uncheck()
     press(page, "Protect")
     expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
-    assert last_request(server)[2] == {"vms": "102", "incremental": "1", "replica": "0", "backup": "0"}
+    assert last_request(server)[2] == {"vms": "102", "replica": "0", "backup": "0"}
 
 
 def test_what_would_fail_or_do_harm_is_not_chosen(page: Page, server: Any) -> None:

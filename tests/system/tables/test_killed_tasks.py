@@ -113,6 +113,7 @@ NOT_KILLED = {
     "POST /kvorum/cluster/update/upload": "the same task as POST /kvorum/cluster/update/package",
     "POST /kvorum/cluster/update/refresh": "only starts each node's refresh, and waits",
     "POST /kvorum/cluster/selftest": "killed in tests/soak/selftest",
+    "POST /kvorum/backup-jobs/{id}/run": "records nothing, and only starts vzdump on each node",
     "POST /kvorum/cluster/protect": "records nothing; cut in tests/system/together/test_protect.py",
     "POST /kvorum/nodes/{node}/sleep": "one write decides; a node that stays on withdraws its record",
     "POST /kvorum/cluster/shutdown": "writes nothing; cancelled in test_shutdowns_in_one_process.py",

@@ -171,6 +171,21 @@ async def test_the_second_plan_of_vms_and_interfaces_is_empty(provider: Provider
     assert not [row for row in await provider.read(NETWORK) if "mtu" in row and row.get("exists")]
 
 
+async def test_the_second_plan_of_a_backup_job_is_empty(provider: Provider) -> None:
+    wanted = {
+        "id": "night",
+        "schedule": "2099-1-1",
+        "storage": "shared",
+        "mode": "snapshot",
+        "all": 1,
+        "enabled": 1,
+    }
+    await provider.client.call("POST", "/cluster/backup", wanted)
+    found = await provider.read("/cluster/backup/night")
+    unknown = {"settings", "kvorum-defaults"}  # Go skips what it doesn't know
+    assert {key: found[key] for key in found.keys() - unknown - {"type", "digest", "next-run"}} == wanted
+
+
 @needs_mounts
 async def test_the_second_plan_of_containers_is_empty(provider: Provider) -> None:
     root = provider.client.cluster.root

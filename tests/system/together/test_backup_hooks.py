@@ -65,7 +65,7 @@ async def test_the_manuals_script_wakes_a_nas_for_each_job(
     for vmid in (100, 101):
         await three_nodes.create(vmid)
     job = {"id": "nightly", "schedule": "2099-1-1", "all": 1, "storage": "nas", "script": hook}
-    await call("POST", "/cluster/backup", job)
+    await call("POST", "/cluster/backup", job | {"second-copy": 0, "settings": 0})
     with pytest.raises(KvorumError, match="storage 'nas' is disabled"):
         await call("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "nas"})
     async with unix_server(pvesm, root / "api"):

@@ -92,7 +92,7 @@ async def test_a_users_late_copy_prunes_nothing_but_a_job_does(nodes: ThreeNodes
     assert len(files(nodes, "n1")) == len(files(nodes, "n2")) == 2
 
     job = {"id": "nightly", "schedule": "2099-1-1", "vmid": "100", "storage": "local", "second-node": "n2"}
-    await nodes.call("POST", "/cluster/backup", job)
+    await nodes.call("POST", "/cluster/backup", job | {"settings": 0})
     store = nodes["n1"].store
     for _ in range(2):
         await start_job(nodes["n1"].daemon.services, store, backup_jobs(store)["nightly"])

@@ -120,6 +120,31 @@ async def test_a_job_with_maxfiles_gets_a_warning() -> None:
     assert "'maxfiles' has no effect" in warning and "keep-last=2" in warning
 
 
+async def test_a_new_job_gets_defaults_that_no_client_reads_as_its_own() -> None:
+    ctx = context()
+    await ctx.store.write("jobs.cfg", "vzdump: old\n\tschedule 21:00\n\tall 1\n")
+    await jobs.create(ctx, CreateParameters.model_validate({"id": "new", "schedule": "21:00", "all": 1}))
+    old, new = backup_jobs(ctx.store).values()
+    assert old.options == {"schedule": "21:00", "all": "1"}
+    usual = {"repeat-missed": "1", "notes-template": "{{guestname}}"}
+    assert new.options == {**old.options, **usual, "settings": "1"}
+    row = await jobs.backup_job(ctx, JobId(id="new"))
+    assert row["kvorum-defaults"] == usual and not usual.keys() & row.keys()
+    await jobs.update(ctx, UpdateParameters.model_validate({"id": "new", "repeat-missed": 1}))
+    row = await jobs.backup_job(ctx, JobId(id="new"))
+    assert (row["repeat-missed"], row["kvorum-defaults"]) == (True, {"notes-template": "{{guestname}}"})
+
+
+@pytest.mark.parametrize(("given", "expected"), [
+    ({"repeat-missed": 0, "settings": 0, "notes-template": ""}, {"repeat-missed": "0", "settings": "0"}),
+    ({"dumpdir": "/b", "notes-template": ""}, {"dumpdir": "/b", "repeat-missed": "1"}),
+])  # fmt: skip
+async def test_a_default_gives_way_to_a_choice(given: dict[str, object], expected: dict[str, str]) -> None:
+    ctx, needed = context(), {"schedule": "21:00", "all": "1"}
+    await jobs.create(ctx, CreateParameters.model_validate({"id": "a", **needed, **given}))
+    assert backup_jobs(ctx.store)["a"].options == needed | expected
+
+
 async def test_old_clients_give_days_and_a_start_time() -> None:
     ctx = context()
     params = {"id": "old", "starttime": "02:30", "dow": "sat,sun", "all": "1"}

@@ -109,8 +109,8 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
     assert not watch.local_guests(store, [job]), "another node tells it"
     await store.write("nodes/n1/qemu-server/100.conf", "")
     assert watch.local_guests(store, [job])
-    [waiting] = deliveries.waiting
-    assert waiting.mailto == ("a@x.org",)
+    waiting, matched = deliveries.waiting
+    assert (waiting.mailto, matched.target) == (("a@x.org",), "mail-to-root")
     assert waiting.notification.title.endswith(": backup failed: storage 'gone' does not exist")
 
 
@@ -118,18 +118,21 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
     ("options", "on_success", "on_failure"),
     [
         ({}, "matchers", "matchers"),
-        ({"mailto": "a@x.org;b@x.org"}, "mail", "mail"),
-        ({"mailto": "a@x.org", "mailnotification": "failure"}, "nowhere", "mail"),
+        ({"mailto": "a@x.org;b@x.org"}, "mail", "mail matchers"),
+        ({"mailto": "a@x.org", "mailnotification": "failure"}, "", "mail matchers"),
         ({"mailto": "a@x.org", "notification-mode": "notification-system"}, "matchers", "matchers"),
-        ({"notification-mode": "legacy-sendmail"}, "nowhere", "nowhere"),
-        ({"mailto": "a@x.org", "notification-mode": "none"}, "nowhere", "nowhere"),
+        ({"notification-mode": "legacy-sendmail"}, "", "matchers"),
+        ({"mailto": "a@x.org", "notification-mode": "none"}, "", ""),
         ({"notification-mode": "notification-sytem"}, "matchers", "matchers"),
         ({"mailnotification": "failure"}, "matchers", "matchers"),
     ],
 )
 def test_the_options_choose_the_recipients(options: dict[str, Any], on_success: str, on_failure: str) -> None:
     recipients = Recipients.of(options)
-    assert (recipients.delivery_method(False), recipients.delivery_method(True)) == (on_success, on_failure)
+    assert [" ".join(recipients.delivery_methods(failed)) for failed in (False, True)] == [
+        on_success,
+        on_failure,
+    ]
     assert recipients.mailto == tuple(options.get("mailto", "").replace(";", " ").split())
 
 
@@ -182,4 +185,5 @@ async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
     reporter, deliveries = make_reporter(tmp_path, MemoryStore("n1"))
     [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{job_settings}")
     await reporter.notify_not_started(job, "storage 'gone' does not exist")
-    assert [delivery.mailto for delivery in deliveries.waiting] == mailto
+    expected = [*filter(None, mailto), ()] if mailto else []  # the last one goes through the matchers
+    assert [delivery.mailto for delivery in deliveries.waiting] == expected

@@ -48,6 +48,9 @@ EXCUSED = {
         POST /kvorum/nodes/{node}/setup/address
         POST /kvorum/cluster/settings/release
     """,
+    "It only starts vzdump on each node, which the walk calls itself.": """
+        POST /kvorum/backup-jobs/{id}/run
+    """,
     "It only reads, or adds volumes and files. What it removes, it has made itself.": """
         POST /kvorum/copies/{vmid}/clone
         POST /kvorum/nodes/{node}/replicas/{id}/boot-test

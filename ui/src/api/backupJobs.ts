@@ -2,7 +2,7 @@
 
 import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, refreshAll, useLive } from "./live";
+import { callAndRefresh, refreshAll, startTask, useLive } from "./live";
 import { nodePath } from "./paths";
 
 const PATH = "/cluster/backup";
@@ -30,27 +30,10 @@ export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 export const addOffsite = (settings: Parameters) =>
   call("POST", "/kvorum/cluster/offsite", settings).finally(() => void refreshAll());
 
-/**
- * Runs a job on these nodes now, and returns the UPIDs of the tasks.
- * A node with none of the job's VMs starts no task.
- */
-export async function runJob(
-  nodes: readonly string[],
-  options: Parameters,
-  nodeOf: (vmid: number) => string | undefined = () => undefined,
-): Promise<string[]> {
-  const listed = typeof options.vmid === "string" ? options.vmid.split(/[,;\s]+/) : undefined;
-  const requests = nodes.flatMap((node) => {
-    // A node warns of another node's guest. One that no online node has stays listed, to get that warning.
-    const isElsewhere = (owner?: string) => owner !== undefined && owner !== node && nodes.includes(owner);
-    const vmid = listed?.filter((id) => !isElsewhere(nodeOf(Number(id)))).join(",");
-    return vmid === "" ? [] : [runOn(node, { ...options, ...(vmid && { vmid }) })];
-  });
-  const answers = await Promise.all(requests).finally(() => void refreshAll());
-  return answers.filter((answer) => answer.startsWith("UPID:"));
-}
+/** Runs a job now on all its nodes, and returns the UPID of the task. */
+export const runJob = (id: string) => startTask("POST", `/kvorum/backup-jobs/${encodeURIComponent(id)}/run`);
 
 /** Starts a backup on one node. */
 export function runOn(node: string, options: Parameters): Promise<string> {
-  return call("POST", `${nodePath(node)}/vzdump`, options);
+  return callAndRefresh("POST", `${nodePath(node)}/vzdump`, options);
 }

@@ -296,10 +296,11 @@ export interface Answers {
       "repeat-missed"?: 0 | 1;
       stop?: 0 | 1;
       comment?: string;
-      id: string;
       type: string;
       digest?: string;
       "next-run"?: number;
+      id: string;
+      "kvorum-defaults"?: { [key: string]: string };
       "kvorum-trouble"?: string;
     }>;
   };
@@ -354,10 +355,11 @@ export interface Answers {
       "repeat-missed"?: 0 | 1;
       stop?: 0 | 1;
       comment?: string;
-      id: string;
       type: string;
       digest?: string;
       "next-run"?: number;
+      id: string;
+      "kvorum-defaults"?: { [key: string]: string };
       "kvorum-trouble"?: string;
     };
   };
@@ -1561,6 +1563,9 @@ export interface Answers {
   "GET /kvorum/access/users": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/access/users/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/access/users/{}/logout": { data: null };
+  "GET /kvorum/backup-jobs": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/backup-jobs/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/backup-jobs/{}/run": { data: string };
   "GET /kvorum/cluster": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/adopt": { data: string };
   "POST /kvorum/cluster/adopt": { data: string };

@@ -18,6 +18,7 @@ import {
   isComplete,
   NEW_JOB,
   printJob,
+  printNewJob,
   readJob,
   readRules,
   RETENTIONS,
@@ -74,7 +75,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const set = (changes: Partial<JobForm>) => setDraft({ ...form, ...changes });
   const submit = () =>
     attempt(async () => {
-      const parameters = printJob(form, before);
+      const parameters = before ? printJob(form, before) : printNewJob(form, secondNode);
       if (!job) await addJob(id === "" ? parameters : { ...parameters, id });
       else if (Object.keys(parameters).length > 0)
         await withDigest((digest) => changeJob(job.id, { ...parameters, digest }));

@@ -20,7 +20,7 @@ import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
 import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
-import { copyTexts, printRun, selectionText } from "./jobForm";
+import { copyTexts, selectionText } from "./jobForm";
 import { lacksOffsite } from "./offsite";
 import { OffsiteDialog } from "./OffsiteDialog";
 import { faultsOf } from "./results";
@@ -41,19 +41,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const selectionOf = (job: BackupJob) => selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
   const close = () => setDialog(undefined);
   const addsOffsite = useHash() === OFFSITE_HREF;
-  const run = (job: BackupJob) =>
-    attempt(async () => {
-      const online = cluster.nodes.filter(
-        ({ name, state }) => state === "online" && (job.node ?? name) === name,
-      );
-      const [upid] = await runJob(
-        online.map(({ name }) => name),
-        printRun(job),
-        (vmid) => cluster.guests.find((guest) => guest.vmid === vmid)?.node,
-      );
-      if (upid === undefined) throw new Error(texts.nothingToRun);
-      follow(upid);
-    });
+  const run = (job: BackupJob) => attempt(async () => follow(await runJob(job.id)));
   if (!jobs.data) return <Loading error={jobs.error} />;
   return (
     <div className="kv-stack">

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { BackupJob } from "../api/backupJobs";
-import { isComplete, NEW_JOB, printJob, printRun, readJob } from "./jobForm";
+import { isComplete, NEW_JOB, printJob, printNewJob, readJob } from "./jobForm";
 
 const NIGHTLY: BackupJob = {
   id: "backup-1",
@@ -88,7 +88,6 @@ describe("printJob", () => {
       "exclude-path": ["/a", "/b"],
     };
     expect(readJob(structured)).toEqual(readJob(texts));
-    expect(printRun(structured)).toEqual(printRun(texts));
   });
 
   it("deletes remove=0 when a job that kept every backup gets retention rules", () => {
@@ -113,11 +112,30 @@ describe("isComplete", () => {
   });
 });
 
-it("an immediate run gets the job's options, but not its schedule", () => {
-  expect(printRun(NIGHTLY)).toEqual({
-    ...{ all: 1, storage: "nas", mode: "snapshot", compress: "zstd", "restore-test": 1 },
+describe("a new job", () => {
+  const shown = { ...NEW_JOB.values, storage: "local", settings: "1", "second-node": "auto" };
+  const needed = {
+    all: 1,
+    schedule: "02:00",
+    storage: "local",
     "prune-backups": "keep-daily=7,keep-weekly=4",
-    "job-id": NIGHTLY.id,
+  };
+
+  it("leaves the defaults to the server", () => {
+    expect(printNewJob({ ...NEW_JOB, values: shown }, "auto")).toEqual(needed);
+  });
+
+  it("names each default that the user has cleared", () => {
+    const cleared = { settings: "", "second-node": "", "repeat-missed": "", "notes-template": "" };
+    expect(printNewJob({ ...NEW_JOB, values: { ...shown, ...cleared } }, "auto")).toEqual({
+      ...needed,
+      ...{ settings: 0, "second-copy": 0, "repeat-missed": 0, "notes-template": "" },
+    });
+  });
+
+  it("shows the defaults that it has got", () => {
+    const row = { ...NIGHTLY, "kvorum-defaults": { "repeat-missed": "1" } };
+    expect(readJob(row).values["repeat-missed"]).toBe("1");
   });
 });
 

@@ -54,6 +54,7 @@ export interface JobForm extends Selection {
 
 type Values = Readonly<Record<string, string>>;
 
+/** The form of a new job. Except for the schedule, `values` only shows what the server does by default. */
 export const NEW_JOB: JobForm = {
   enabled: true,
   choice: "all",
@@ -86,7 +87,8 @@ export const printRules = (rules: Rules): string =>
     .map((rule) => `${rule}=${rules[rule]}`)
     .join();
 
-export function readJob(job: BackupJob): JobForm {
+export function readJob(row: BackupJob): JobForm {
+  const job: BackupJob = { ...row, ...row["kvorum-defaults"] };
   const { "keep-all": keepAll, ...rules } = readRules(job["prune-backups"]);
   const keepsAll = isOn(keepAll) || job.remove === 0;
   const texts = TEXTS.map((name) => [name, textOf(job[name])] as const);
@@ -183,39 +185,22 @@ export function printJob(form: JobForm, before?: JobForm): Parameters {
   };
 }
 
-/** Returns the vzdump options with which to run a job immediately. */
-export function printRun(job: BackupJob): Parameters {
-  const options = Object.entries<unknown>(job).filter(
-    ([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key),
-  );
-  // With the job's id, the run prunes only the job's backups, and later runs prune this one.
-  options.push(["job-id", job.id]);
-  return Object.fromEntries(
-    options.map(([key, value]) => [
-      key,
-      typeof value === "boolean" || typeof value === "number" ? Number(value) : textOf(value),
-    ]),
-  );
+/**
+ * Returns the API parameters for a new job: what the user has changed, and what the server has no default for.
+ * `secondNode` is the second place that the server chooses for the form's storage.
+ */
+export function printNewJob(form: JobForm, secondNode: string): Parameters {
+  const { values } = form;
+  const usual: Values = { ...NEW_JOB.values, schedule: "", settings: "1", "second-node": secondNode };
+  const chosen = Object.entries(printJob(form)).filter(([key, value]) => value !== usual[key]);
+  return {
+    ...Object.fromEntries(chosen),
+    ...(!values["repeat-missed"] && { "repeat-missed": 0 }),
+    ...(!values.settings && !values.dumpdir && { settings: 0 }),
+    ...(!values["notes-template"] && { "notes-template": "" }),
+    ...(secondNode && !values["second-node"] && { "second-copy": 0 }),
+  };
 }
-
-/** The settings of a job that are not passed on to vzdump. */
-const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
-  ...[
-    "id",
-    "type",
-    "enabled",
-    "schedule",
-    "next-run",
-    "kvorum-trouble",
-    "repeat-missed",
-    "comment",
-    "node",
-    "digest",
-    "starttime",
-    "dow",
-    "stop",
-  ],
-]);
 
 /**
  * Returns the parameters that select the VMs.

@@ -3,7 +3,7 @@
 import { useState, type ReactNode } from "react";
 import { Checkbox } from "@patternfly/react-core";
 import { actOnMany } from "../api/actions";
-import { runJob, useJobsIf } from "../api/backupJobs";
+import { runOn, useJobsIf } from "../api/backupJobs";
 import { joinErrors } from "../api/client";
 import { changeTags } from "../api/guest";
 import { refreshAll } from "../api/live";
@@ -167,8 +167,8 @@ function Backup(props: FormProps) {
       ([{ node }]) => node,
       async (guests) => {
         const options = { vmid: idsOf(guests).join(), storage, compress: "zstd", ...copiesOf(guests[0]) };
-        const [upid] = await runJob([guests[0].node], options);
-        for (const { vmid } of guests) upids.set(vmid, upid);
+        const answer = await runOn(guests[0].node, options);
+        for (const { vmid } of guests) upids.set(vmid, answer.startsWith("UPID:") ? answer : undefined);
       },
     );
     return [...upids.values()][0];

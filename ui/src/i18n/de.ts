@@ -548,6 +548,7 @@ export const de: Dictionary = {
       imgcopy: "Datei nach {id} hochladen",
       imgdel: "Datei löschen",
       vzdump: "Sicherung",
+      backupjob: "Sicherungsjob ausführen",
       qmrestore: "VM {id} wiederherstellen",
       snapshotjob: "Snapshot-Job",
       snapshotjobclear: "Snapshots von Job {id} löschen",

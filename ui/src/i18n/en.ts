@@ -528,6 +528,7 @@ export const en = {
       imgcopy: "Upload a file to",
       imgdel: "Delete file",
       vzdump: "Back up",
+      backupjob: "Run a backup job",
       qmrestore: "Restore VM",
       snapshotjob: "Snapshot job",
       snapshotjobclear: "Delete the snapshots of job",

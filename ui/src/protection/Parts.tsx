@@ -219,8 +219,8 @@ function BackupFields({ plan, choices, onChange }: Props) {
       <CheckField
         id="incremental"
         label={p.incremental}
-        checked={choices.incremental === 1}
-        onChange={(on) => onChange({ ...choices, incremental: on ? 1 : 0 })}
+        checked={choices.incremental !== 0}
+        onChange={(on) => onChange({ ...choices, incremental: on ? undefined : 0 })}
       />
       {tightest(plan.space).map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
         const place = node === undefined ? storage : t.backup.on(storage, node);

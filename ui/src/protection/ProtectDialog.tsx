@@ -50,7 +50,7 @@ export function ProtectDialog({ guest, onClose }: { guest: Guest; onClose: () =>
 export function ProtectGuests({ guests, onClose }: Props) {
   const t = useText();
   const { protect: p } = useProtectionText();
-  const [choices, setChoices] = useState<Choices>({ incremental: 1 });
+  const [choices, setChoices] = useState<Choices>({});
   const [run, setRun] = useState<Run>();
   const [setback, setSetback] = useState<Setback>();
   const [only] = guests.length === 1 ? guests : [];

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -22,7 +22,7 @@ FILE = "backup-owners.json"
 
 
 class Title(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What belongs to one job. All fields but ``token`` are about backups without a record."""
+    """What belongs to one job. ``guests``, ``first`` and ``pruned`` are about backups without a record."""
 
     token: str = ""
     guests: tuple[int, ...] = ()
@@ -30,6 +30,8 @@ class Title(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The storage to which the job wrote first."""
     pruned: tuple[str, ...] = ()
     """The storages on which the job pruned."""
+    unchosen: tuple[str, ...] = ()
+    """The settings that the job has got by default, and that clients must not read as their own."""
 
     def inherits(self, vmid: int, first: str, storage: str) -> bool:
         """Returns whether a run that writes to ``first`` may prune a guest's backups on ``storage``."""
@@ -53,9 +55,16 @@ def of_jobs(store: Store) -> dict[str, str]:
     return {id: owner_of(id, known.get(id)) for id in backup_jobs(store)}
 
 
-def new_title() -> Title:
+def new_title(unchosen: Collection[str] = ()) -> Title:
     """Returns the title of a job that is being created."""
-    return Title(token=secrets.token_hex(8))
+    return Title(token=secrets.token_hex(8), unchosen=tuple(sorted(unchosen)))
+
+
+def note_chosen(edit: Edit, id: str, keys: Collection[str]) -> None:
+    """Note that somebody has set or deleted these settings of a job."""
+    title = titles(edit.original(FILE)).get(id, Title())
+    if (left := tuple(key for key in title.unchosen if key not in keys)) != title.unchosen:
+        change(edit, {id: msgspec.structs.replace(title, unchosen=left)})
 
 
 def change(edit: Edit, changed: Mapping[str, Title | None]) -> None:

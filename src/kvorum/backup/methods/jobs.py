@@ -10,7 +10,7 @@ from typing import Annotated, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.access import read_users
-from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs import backup_jobs, coverage, new_job
 from kvorum.backup.jobs import owners as job_owners
 from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
@@ -33,7 +33,7 @@ from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
+from kvorum.tasks.scheduler import FILE, GUARDS, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
@@ -81,7 +81,9 @@ class JobParameters(BackupParameters):
         None, description="Whether the job runs on its schedule. A new job does, unless this is 0."
     )
     repeat_missed: Boolean | None = Field(
-        None, alias="repeat-missed", description="Make up for a run that was missed while the node was off."
+        None,
+        alias="repeat-missed",
+        description="Make up for a run that was missed while the node was off. A new job does.",
     )
     stop: Boolean | None = Field(None, description="Has no effect in a job.")
     comment: str | None = Field(None, max_length=512, description="A note about the job, for administrators.")
@@ -93,7 +95,8 @@ class JobParameters(BackupParameters):
         """
         options = self.explicit_options()
         start, days = options.pop("starttime", None), options.pop("dow", None)
-        options.pop("id", None)
+        for name in ("id", "second-copy"):
+            options.pop(name, None)
         if days and start is None:
             raise ParameterError({"dow": f"'{days}' needs 'starttime'; set both, or use 'schedule'"})
         if start is not None:
@@ -107,6 +110,11 @@ class CreateParameters(JobParameters):
         max_length=50,
         pattern=r"^\S+$",
         description="The ID of the new job. Default: 'backup-' followed by random characters.",
+    )
+    second_copy: Boolean | None = Field(
+        None,
+        alias="second-copy",
+        description="If each node has its own 'storage', let 'second-node' default to 'auto'. Default: yes.",
     )
 
 
@@ -126,7 +134,6 @@ JobRow = Annotated[
     dict[str, object],
     Fields(
         {
-            "id": str,
             "type": str,
             "mode": str,
             "storage": str,
@@ -137,11 +144,16 @@ JobRow = Annotated[
             **dict.fromkeys(("fleecing", "performance", "prune-backups"), dict[str, int | str] | str | None),
             "digest": str | None,
             "next-run": int | None,
+            "id": str,
+            "kvorum-defaults": dict[str, str] | None,
         },
-        CreateParameters,
+        JobParameters,
     ),
 ]
-"""A job's settings, and the time of its next run."""
+"""A job's settings, and the time of its next run.
+
+``kvorum-defaults`` has the values of 'notes-template' and 'repeat-missed' that the job has got by default.
+"""
 
 
 class Uncovered(TypedDict):
@@ -156,26 +168,33 @@ class Uncovered(TypedDict):
 async def backup_list(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the cluster's backup jobs, with their settings and the time of their next run."""
     defaults, broken = await _defaults(ctx), ctx.service(FileChecks).without_effect(FILE)
-    return [_row(job, defaults, broken) for job in backup_jobs(ctx.store).values()]
+    titles = job_owners.titles(ctx.store.read(job_owners.FILE))
+    return [_row(job, defaults, broken, titles) for job in backup_jobs(ctx.store).values()]
 
 
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
 async def backup_job(ctx: Context, p: JobId) -> Marked[JobRow]:
     """Get the settings of a backup job, and the time of its next run."""
     defaults, broken = await _defaults(ctx), ctx.service(FileChecks).without_effect(FILE)
-    file = ctx.store.read(FILE)
-    return {**_row(_job(ctx, p.id), defaults, broken), "digest": file.digest if file else ""}
+    file, titles = ctx.store.read(FILE), job_owners.titles(ctx.store.read(job_owners.FILE))
+    return {**_row(job_named(ctx, p.id), defaults, broken, titles), "digest": file.digest if file else ""}
 
 
 @method("POST", "/cluster/backup", permission=MODIFY, protected=True)
 async def create(ctx: Context, p: CreateParameters) -> None:
     """Create a job that backs up guests on a schedule.
-    It needs 'schedule', and one of 'vmid', 'pool' and 'all'.
+    It needs 'schedule', and one of 'vmid', 'pool' and 'all'. By default, the job makes up for missed runs,
+    saves the cluster's settings, and keeps each backup on a second node if its storage is local.
     """
     settings = p.settings()
     _check_settings(ctx, settings)
     if "schedule" not in settings:
         raise ParameterError({"schedule": "is missing; set when the job runs, such as 'sat 02:00'"})
+    storages, nodes = ctx.service(Storages).config().entries, ctx.store.membership.nodes
+    added = new_job.defaults(settings, await _defaults(ctx), storages, nodes)
+    if p.second_copy is False:
+        added.pop("second-node", None)
+    settings |= added
     await _check_second_place(ctx, settings)
     id = p.id or f"backup-{secrets.token_hex(4)}-{secrets.token_hex(2)}"
 
@@ -188,7 +207,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
         _check_selection({**settings})
         return file.with_section("vzdump", id, settings)
 
-    await _change_with_title(ctx, add, id, job_owners.new_title())
+    await _change_with_title(ctx, add, id, job_owners.new_title(added.keys() & new_job.KNOWN_TO_CLIENTS))
 
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
@@ -201,18 +220,22 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         settings.pop(name, None)
     _check_settings(ctx, settings)
     if _PLACES & {*settings, *p.delete}:
-        kept = {key: value for key, value in _job(ctx, p.id).options.items() if key not in p.delete}
+        kept = {key: value for key, value in job_named(ctx, p.id).options.items() if key not in p.delete}
         await _check_second_place(ctx, kept | settings)
-    await change_jobs(
-        ctx.store, lambda file: _updated(ctx, p, settings, file), who=ctx.identity.name, digest=p.digest
-    )
+
+    def change(edit: Edit) -> None:
+        edit.check_digest(FILE, p.digest)
+        edit.write(FILE, _updated(ctx, p, settings, GUARDS.parse(edit.text(FILE))).render())
+        job_owners.note_chosen(edit, p.id, {*settings, *p.delete})
+
+    await edit_files(ctx.store, change, who=ctx.identity.name)
 
 
 def _updated(
     ctx: Context, p: UpdateParameters, settings: Mapping[str, str], file: SectionFile
 ) -> SectionFile:
     """Returns jobs.cfg with a job's new settings. Raises ``KvorumError`` if the change is not allowed."""
-    job, deleted = _job(ctx, p.id), set(p.delete)
+    job, deleted = job_named(ctx, p.id), set(p.delete)
     if forbidden := [
         name for name in _ROOT_ONLY if name in deleted and name in job.options and not ctx.identity.is_root
     ]:
@@ -230,7 +253,7 @@ def _updated(
 @method("DELETE", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: JobId) -> None:
     """Remove a backup job. The backups that it has made stay until you delete them."""
-    await _change_with_title(ctx, lambda file: file.without(_job(ctx, p.id)), p.id, None)
+    await _change_with_title(ctx, lambda file: file.without(job_named(ctx, p.id)), p.id, None)
 
 
 async def _change_with_title(
@@ -251,7 +274,7 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
     owner_of = owners(ctx.store.guests())
     users = ctx.store.read("user.cfg")
     covered = coverage.covered(
-        [_job(ctx, p.id)], owner_of, users.text if users else "", include_disabled=True
+        [job_named(ctx, p.id)], owner_of, users.text if users else "", include_disabled=True
     )
     children = []
     for vmid in sorted(covered & owner_of.keys()):
@@ -308,7 +331,9 @@ async def _defaults(ctx: Context) -> dict[str, object]:
     return {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
 
 
-def _row(job: Section, defaults: Mapping[str, object], broken: set[str]) -> Row:
+def _row(
+    job: Section, defaults: Mapping[str, object], broken: set[str], titles: Mapping[str, job_owners.Title]
+) -> Row:
     """Returns a job as the API lists it. Mode and storage are always set, because clients expect them."""
     row: Row = {"mode": defaults["mode"], "storage": defaults["storage"]}
     if defaults.get("dumpdir") and "storage" not in job.options:
@@ -319,13 +344,17 @@ def _row(job: Section, defaults: Mapping[str, object], broken: set[str]) -> Row:
         else:
             row[key] = int(text) if key in _NUMBERS and text.isdecimal() else text
     row |= structured(job)
+    if unchosen := [key for key in titles.get(job.id, job_owners.Title()).unchosen if key in job.options]:
+        row = {key: value for key, value in row.items() if key not in unchosen}
+        row["kvorum-defaults"] = {key: job.options[key] for key in unchosen}
     row |= {"id": job.id, "type": "vzdump", "enabled": enabled(job)}
     if job.id not in broken and (next_run := upcoming_run(job)) is not None:
         row["next-run"] = int(next_run)
     return row
 
 
-def _job(ctx: Context, id: str) -> Section:
+def job_named(ctx: Context, id: str) -> Section:
+    """Returns a backup job. Raises ``KvorumError`` if it does not exist."""
     if (job := backup_jobs(ctx.store).get(id)) is None:
         raise KvorumError(f"no such backup job '{id}' in {FILE}: it does not exist")
     return job

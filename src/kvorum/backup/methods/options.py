@@ -207,7 +207,7 @@ class BackupParameters(Parameters):
     )
     mailto: Annotated[str, AfterValidator(_check_addresses)] | None = Field(
         None,
-        description="E-mail addresses that get the report, instead of the notification targets.",
+        description="E-mail addresses that get the report. The notification targets then get only failures.",
     )
     mailnotification: Literal["always", "failure"] | None = Field(
         None, description="When 'mailto' gets the report: always, or only after a failure."
@@ -217,7 +217,8 @@ class BackupParameters(Parameters):
         alias="notification-mode",
         description=(
             "Where the report goes: to 'mailto' (legacy-sendmail), to the notification targets "
-            "(notification-system), or nowhere (none). 'auto' uses 'mailto' if set, else the targets."
+            "(notification-system), or nowhere (none). 'auto' uses 'mailto' if set, else the targets. "
+            "Except with 'none', the targets get every failure."
         ),
     )
     quiet: Boolean | None = Field(

@@ -206,10 +206,11 @@ def _twins(
     return ctx.service(Twins)
 
 
-async def start_job(services: Services, store: Store, job: Section) -> None:
+async def start_job(services: Services, store: Store, job: Section, user: str = "root@pam") -> str:
     """Run a backup job on this node: start a task that backs up the job's local guests.
 
-    Raises ``KvorumError`` if the backup can't be started.
+    Returns the task's id, or "" if there is nothing to do. A job always has root's rights, and ``user`` only
+    owns the task. Raises ``KvorumError`` if the backup can't be started.
     """
     field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
     options = {key: value for key, value in job.options.items() if key in field_names}
@@ -221,8 +222,7 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
     parameters = Decoder(VzdumpParameters).decode({}, list(options.items()))
     work = await vzdump(ctx, cast(VzdumpParameters, parameters))
-    if isinstance(work, Work):
-        services.get(TaskRunner).start(work, "root@pam")
+    return services.get(TaskRunner).start(work, user) if isinstance(work, Work) else ""
 
 
 @method("GET", "/nodes/{node}/vzdump/defaults", permission=LoggedIn(), where=Where.NODE, protected=True)

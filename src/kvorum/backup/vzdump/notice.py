@@ -20,7 +20,7 @@ Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """
 MAX_NAMED, MAX_SUMMARY = 3, 160
 """How many guests a failure names, and how many of its characters the subject gets."""
-DeliveryMethod = Literal["mail", "matchers", "nowhere"]
+DeliveryMethod = Literal["mail", "matchers"]
 _COLUMNS = (
     {"label": "VMID", "id": "vmid"},
     {"label": "Name", "id": "name"},
@@ -82,17 +82,19 @@ class Recipients:
         mode = str(merged.get("notification-mode") or "auto")
         return cls(tuple(mailto), only_failures, mode, str(merged.get("job-id") or ""))
 
-    def delivery_method(self, failed: bool) -> DeliveryMethod:
-        """Returns how to send the notification: by mail to ``mailto``, through the matchers, or not at all.
+    def delivery_methods(self, failed: bool) -> tuple[DeliveryMethod, ...]:
+        """Returns how to send the notification: by mail to ``mailto``, and through the matchers.
 
-        Matchers are the cluster's rules that choose where a notification goes. ``only_failures`` applies only
-        to mail that is sent to ``mailto``.
+        Matchers are the cluster's rules that choose where a notification goes. They get every failure, unless
+        the mode is ``none``. ``only_failures`` applies only to mail that is sent to ``mailto``.
         """
         if self.mode == "none":
-            return "nowhere"
+            return ()
         if self.mode == "notification-system" or (self.mode != "legacy-sendmail" and not self.mailto):
-            return "matchers"
-        return "mail" if self.mailto and (failed or not self.only_failures) else "nowhere"
+            return ("matchers",)
+        if failed:
+            return ("mail", "matchers") if self.mailto else ("matchers",)
+        return ("mail",) if self.mailto and not self.only_failures else ()
 
 
 def event(

@@ -121,8 +121,8 @@ class BackupReporter:
         """
         scope = scope._replace(containers=containers(self._store.guests()))
         notification = event(results, scope, command, self._store.node, recipients.job_id, reason)
-        delivery = recipients.delivery_method(notification.severity == "error")
-        if delivery == "mail":
+        methods = recipients.delivery_methods(notification.severity == "error")
+        if "mail" in methods:
             await self._notifier.mail(notification, recipients.mailto)
-        elif delivery == "matchers":
+        if "matchers" in methods:
             await self._notifier.notify(notification)

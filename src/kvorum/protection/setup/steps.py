@@ -117,7 +117,8 @@ class Steps:
     async def _schedule(self, ctx: Context, vmid: int, step: Step) -> Taken:
         job, file = backup_jobs(ctx.store).get(step.job or ""), ctx.store.read(scheduler.FILE)
         if job is None or file is None or "vmid" not in job.options:
-            return await self.call(ctx, "POST", "/cluster/backup", {**step.settings, "vmid": vmid})
+            request = {**step.settings, "vmid": vmid, "second-copy": 0}  # the plan has chosen the places
+            return await self.call(ctx, "POST", "/cluster/backup", request)
         change = {"vmid": f"{job.options['vmid']},{vmid}", "digest": file.digest}
         return await self.call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
 
