@@ -159,7 +159,6 @@ class ErrorCode(Enum):
     STORAGE_NOT_ON_NODE = "The storage is restricted to other nodes.", "storage", "node"
     STORAGE_UNAVAILABLE = "The storage is not mounted, or does not answer.", "storage"
     STORAGE_TEST_FAILED = "A new storage failed its test, and was not added.", "storage", "node", "reason"
-    STORAGE_ADDED_UNUSABLE = "A new storage failed its test, but was added.", "storage", "node", "reason"
     STORAGE_UNTESTED = "A new storage was not tested, because the node does not use it.", "storage", "node"
     KEY_TO_SAVE = "A storage has an encryption key, which needs a copy outside the cluster.", "file"
     KEY_KEPT = "A storage's previous encryption key was moved to another file.", "file"

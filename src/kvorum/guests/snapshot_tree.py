@@ -31,6 +31,7 @@ from kvorum.guests.vm_config import Machine
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.keep.permit import Thing
 from kvorum.storage.model import snapshot_name
+from kvorum.storage.names import is_lun
 
 _HIBERNATION = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 
@@ -199,8 +200,28 @@ def disks(config: GuestConfig) -> dict[str, Disk]:
 
 
 def left_out(config: GuestConfig) -> dict[str, Disk]:
-    """Returns the drives whose volumes the guest does not own. A snapshot does not include them."""
+    """Returns the drives that no snapshot includes: others' volumes, and paths with ``backup=0``."""
     return _disks(config.vmid, config.settings, foreign=True)
+
+
+def beyond_reach(config: GuestConfig) -> dict[str, Disk]:
+    """Returns the LUNs and paths that rule out a snapshot, because the user wants their data in backups."""
+    return {
+        key: disk
+        for key, disk in (disks(config) | left_out(config)).items()
+        if (disk.volume is None or is_lun(disk.volume)) and disk.flag("backup", True)
+    }
+
+
+def check_reach(config: GuestConfig) -> None:
+    """Raise ``GuestError`` if a snapshot would lack a disk without the user's consent."""
+    for key, disk in beyond_reach(config).items():
+        what = "path" if disk.volume is None else "LUN"
+        raise GuestError(
+            f"{config.label}: can't create a snapshot: {key} is the {what} '{disk.file}', which has no "
+            "snapshots; move it to a storage that has them, or give it backup=0 to leave it out of "
+            "snapshots and backups"
+        )
 
 
 def bind_mounts(config: GuestConfig) -> dict[str, Disk]:
@@ -579,7 +600,11 @@ def _disks(vmid: int, settings: Mapping[str, str], *, foreign: bool) -> dict[str
         for k, d in parse_drives(settings).items()
         if not (d.is_cdrom or is_never_written(k, d)) and d.file != "none" and not _is_bind_mount(k, d)
     }
-    return {key: disk for key, disk in writable.items() if is_foreign(vmid, disk) == foreign}
+    return {key: disk for key, disk in writable.items() if _is_left_out(vmid, disk) == foreign}
+
+
+def _is_left_out(vmid: int, disk: Disk) -> bool:
+    return is_foreign(vmid, disk) or (disk.volume is None and not disk.flag("backup", True))
 
 
 def _with_section(config: C, name: str, settings: Mapping[str, str], description: str) -> C:

@@ -64,7 +64,6 @@ class KindDescription(TypedDict):
     content: list[str]
     default_content: list[str]
     encrypted: bool
-    saved_despite_failure: bool
     capabilities: CapabilitiesDescription
     settings: list[SettingDescription]
 
@@ -80,7 +79,6 @@ def describe(kind: type[StorageKind]) -> KindDescription:
         content=list(kind.supported_content),
         default_content=kind.default_content.split(","),
         encrypted=kind.encrypted,
-        saved_despite_failure=kind.saved_despite_failure,
         capabilities=CapabilitiesDescription(
             shared=can.shared, files=can.files, formats=list(can.formats), snapshots=sorted(can.snapshots),
             clones=sorted(can.clones),

@@ -27,11 +27,6 @@ class KindDeclaration:
     """The kind's name for people. The default is its name in storage.cfg."""
     place: ClassVar[str] = ""
     """How a list shows where the data is: ``{server}:{export}``. The default joins the required settings."""
-    saved_despite_failure: ClassVar[bool] = False
-    """Whether a new storage that fails its test is saved, with a warning.
-
-    A kind sets this if scripts add it before its server or its disks are ready.
-    """
     settings: ClassVar[tuple[Setting, ...]] = ()
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     default_content: ClassVar[str] = "images,rootdir"

@@ -28,6 +28,7 @@ from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar, final
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
 from kvorum.keep.permit import Permit, Thing
+from kvorum.storage import own_mounts
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.images import formats
@@ -51,6 +52,8 @@ If another operation creates that volume first, the callback is called again wit
 forget the id. If it raises ``NameInUse``, the storage tries the next number. The callback runs in a thread
 and may block.
 """
+CheckMount: TypeAlias = Callable[[StorageEntry, Path], None]
+"""Raises ``StorageError`` if the mount that holds a storage's local path is missing. It blocks."""
 
 
 def ignore_reservation(volume: VolumeId | None) -> None:
@@ -95,6 +98,7 @@ class NodeResources:
     """Returns the names in a folder of /etc/pve."""
     drives: Callable[[], frozenset[str]] = frozenset
     """Returns the paths of the devices and LUNs that are VMs' drives."""
+    check_mount: CheckMount = own_mounts.check_setting
     cache: dict[str, Hashable] = field(default_factory=dict)
     """Maps a storage's id to a reusable object, such as a connection.
 

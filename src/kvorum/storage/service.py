@@ -29,6 +29,7 @@ async def running(storages: Storages, store: Store) -> AsyncIterator[None]:
             records = await statistics.collect(storages, store.node)
         store.keep_published(statistics.KEY, None if records is None else statistics.encode(records))
         await storages.release_mounts()
+        storages.publish_mounts()
         is_awaited = viewers.exist(store) or not all(record.available for record in records or ())
         return TICK_S / 2 if is_awaited else None
 

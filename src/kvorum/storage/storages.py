@@ -15,7 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
-from kvorum.storage import identities, opened
+from kvorum.storage import identities, opened, own_mounts
 from kvorum.storage.activation import Activation
 from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import Claimant, frozen
@@ -69,11 +69,12 @@ class Storages:
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         open_volumes = opened.OpenVolumes(partial(frozen, claimants))
+        self._own_mounts = own_mounts.OwnMounts(paths.state)
         self._resources = NodeResources(
             partial(password_of, store), paths.state, mounts, open_volumes, store, self.get,
             PostponedRemovals(store), paths.guests_run,
             lambda path: file.text if (file := store.read(path)) else "", store.names,
-            partial(guest_devices.attached, store),
+            partial(guest_devices.attached, store), self._own_mounts.check,
         )  # fmt: skip
         readers = BackupReaders(store, self._is_shared)
         self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants, readers)
@@ -173,8 +174,11 @@ class Storages:
         async with contextlib.AsyncExitStack() as undo:
             undo.push_async_callback(self.release_mounts)
             self._in_test.append(entry)
+            self._own_mounts.hear_others(self._store)
             try:
-                yield await self._test(entry, secrets, undo)
+                failure = await self._test(entry, secrets, undo)
+                self.publish_mounts()  # before the other nodes see the storage, and create its folder
+                yield failure
             finally:
                 self._in_test.remove(entry)
             undo.pop_all()
@@ -277,6 +281,7 @@ class Storages:
             kind = self.open(entry)
         except StorageError as error:
             return StorageState(entry, None, str(error))
+        self._own_mounts.hear_others(self._store)
         # A probe keeps using the settings and the cached connection that it was created with. So the key
         # contains both, and a change of either one creates a new probe.
         key = (_key(entry), self._resources.cache.get(entry.id))
@@ -344,6 +349,10 @@ class Storages:
         results = await asyncio.gather(*(probe.ask(STATUS_DEADLINE_S) for probe in probes.values()))
         return {vmid for result in results for vmid in result.value or ()}
 
+    def publish_mounts(self) -> None:
+        """Tell the other nodes which storages have a mount of their own here."""
+        self._store.keep_published(own_mounts.KEY, self._own_mounts.published())
+
     async def release_mounts(self) -> None:
         """Unmount network storages that were removed, disabled, or restricted to other nodes.
 
@@ -353,6 +362,8 @@ class Storages:
 
     def _release(self) -> None:
         known = (*self._in_test, *self.config().entries)
+        if self._store.read(FILE) is not None:
+            self._own_mounts.keep_only({entry.id for entry in known})
         entries = [entry for entry in known if entry.available_on(self._store.node)]
         self._resources.mounts.release({(entry.id, entry.path) for entry in entries})
         for kind in loaded_kinds():

@@ -48,7 +48,7 @@ def _shown(entry: Json) -> Json:
 
 async def add(request: web.Request) -> web.Response:
     form = {key: str(value) for key, value in (await request.post()).items()}
-    if form.pop("must-work", "") and (reason := request.app[WORLD].refuse_scans):
+    if not form.get("disable") and (reason := request.app[WORLD].refuse_scans):
         values = {"storage": form["storage"], "node": "pve", "reason": reason}
         cause = {"code": "storage-test-failed", "values": values}
         return web.json_response({"data": None, "message": reason, "cause": cause}, status=500)

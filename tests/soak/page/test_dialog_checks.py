@@ -156,8 +156,10 @@ def test_a_file_server_is_tested_before_it_is_saved(page: Page, server: Any) -> 
     press(page, "Add")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("apt install nfs-common")
     assert len(server.world.storage_entries) == 1
-    press(page, "Add anyway")
+    page.get_by_label("Add it disabled").check()
+    press(page, "Add")
     expect(row(page, "nas")).to_be_visible()
+    assert server.world.storage_entries[-1]["disable"] == "1"
 
 
 def test_a_maintenance_says_that_a_container_restarts(page: Page, server: Any) -> None:

@@ -43,8 +43,10 @@ def disk_traces(cluster: Cluster, node: str, vmid: int) -> list[str]:
 
 
 def test_each_kind_reports_its_size_and_an_unusable_storage_the_reason(kinds: Cluster) -> None:
-    kinds.run_ok("n1", "pvesm", "add", "zfspool", "nopool", "--pool", "void")
-    kinds.run_ok("n1", "pvesm", "add", "btrfs", "nobtrfs", "--path", "/var/lib/vz")
+    for new in (("zfspool", "nopool", "--pool", "void"), ("btrfs", "nobtrfs", "--path", "/var/lib/vz")):
+        assert "was not added" in kinds.fails("n1", "pvesm", "add", *new)
+        kinds.run_ok("n1", "pvesm", "add", *new, "--disable", "1")
+        kinds.run_ok("n1", "pvesm", "set", new[1], "--disable", "0")
     try:
         result = kinds.run("n1", "pvesm", "status")
         rows = {line.split()[0]: line.split() for line in result.stdout.splitlines()}

@@ -78,7 +78,7 @@ BEYOND = {
     ("GET", "/cluster/ha/status/current"): {"verbose"},
     ("POST", "/cluster/ha/resources"): {"max_replica_age"},
     ("PUT", "/cluster/ha/resources/{sid}"): {"max_replica_age"},
-    ("POST", "/storage"): {"must-work", "repository", "server-password"},
+    ("POST", "/storage"): {"repository", "server-password"},
     ("PUT", "/storage/{storage}"): {"server-password"},
 }
 """Kvorum's own parameters, which clients of the Proxmox VE API don't send.

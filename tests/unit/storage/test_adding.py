@@ -43,22 +43,29 @@ async def test_the_test_uses_the_password_of_the_request(world: World, share: di
     assert (world.server.passwords, world.server.mounted) == (["cat"], [share["path"]])
 
 
-async def test_a_released_kind_is_saved_with_a_warning(world: World, share: dict[str, str]) -> None:
+@pytest.mark.parametrize("kind", ["cifs", "dir", "btrfs"])
+async def test_a_storage_that_fails_its_test_is_added_only_disabled(
+    world: World, share: dict[str, str], kind: str
+) -> None:
     world.server.answers = False
-    (warning,) = await add(world, share)
-    assert warning.startswith("storage 'win' was added, but node 'n1' can't use it yet: ")
-    assert "check the server 'nas.invalid'" in warning and "cifs: win" in world.text("storage.cfg")
+    settings = (
+        share if kind == "cifs" else {"type": kind} | {k: share[k] for k in ("storage", "path", "mkdir")}
+    )
+    with pytest.raises(StorageError, match=r"'win' was not added, .* give '--disable 1'"):
+        await add(world, settings)
+    assert world.text("storage.cfg") is None
+    await add(world, settings | {"disable": "1"})
+    assert f"{kind}: win" in world.text("storage.cfg")
 
 
 async def test_a_refused_storage_leaves_no_mount_and_no_password(world: World, share: dict[str, str]) -> None:
     world.server.stat_error = "Host is down"
     with pytest.raises(StorageError, match="'win' was not added, because its test on node 'n1' failed"):
-        await add(world, share | {"must-work": "1"})
+        await add(world, share)
     assert world.server.count("mount.cifs") == 1 and world.server.mounted == []
     assert world.text("storage.cfg") is None and world.text("priv/storage/win.pw") is None
     world.server.stat_error = ""
-    assert await add(world, share | {"must-work": "1"}) == []
-    assert "must-work" not in world.text("storage.cfg")
+    assert await add(world, share) == []
 
 
 async def test_a_storage_stays_mounted_during_its_test(world: World, share: dict[str, str]) -> None:
@@ -79,13 +86,13 @@ async def test_a_storage_that_this_node_does_not_use_is_not_tested(
     assert world.server.calls == []
 
 
-async def test_a_new_kind_that_hangs_is_refused_and_undone(
+async def test_a_kind_that_hangs_is_refused_and_undone(
     world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     undone = []
 
     class Hanging(DirectoryStorage):
-        type, saved_despite_failure = "hanging", False
+        type = "hanging"
 
         async def prepare_test(self):
             return lambda: undone.append(self.id)
@@ -98,11 +105,6 @@ async def test_a_new_kind_that_hangs_is_refused_and_undone(
     with pytest.raises(StorageError, match=r"was not added.*did not answer within 40 s"):
         await add(world, {"type": "hanging", "storage": "slow", "path": str(tmp_path)})
     assert undone == ["slow"] and world.text("storage.cfg") is None
-
-
-def test_only_the_released_kinds_are_saved_despite_a_failure() -> None:
-    lenient = {name for name, kind in KINDS.items() if kind.saved_despite_failure}
-    assert lenient == {"dir", "btrfs", "nfs", "cifs", "zfspool", "restic"}
 
 
 async def test_only_a_secret_that_is_a_files_text_may_have_several_lines(

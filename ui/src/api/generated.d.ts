@@ -3050,7 +3050,6 @@ export interface Answers {
       content: Array<string>;
       default_content: Array<string>;
       encrypted: 0 | 1;
-      saved_despite_failure: 0 | 1;
       capabilities: {
         shared: 0 | 1;
         files: 0 | 1;

@@ -133,8 +133,6 @@ export const deErrors: ErrorText = {
       "Storage {storage} ist nicht verfügbar. Prüfen Sie seinen Server oder seinen Datenträger.",
     "storage-test-failed":
       "Der Test auf {node} ist fehlgeschlagen, daher wurde Storage {storage} nicht hinzugefügt: {reason}",
-    "storage-added-unusable":
-      "Storage {storage} wurde hinzugefügt, aber {node} kann ihn noch nicht verwenden: {reason}",
     "storage-untested": "Storage {storage} wurde ohne Test hinzugefügt, weil {node} ihn nicht verwendet.",
     "key-to-save":
       "Bewahren Sie eine Kopie von {file} außerhalb des Clusters auf. Ohne sie lässt sich keine Sicherung wiederherstellen.",

@@ -248,6 +248,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Snapshot-Job {job} lässt {guest} aus: Jeder Snapshot würde die synchrone Replikation unterbrechen.|Nehmen Sie die VM aus dem Job, und lassen Sie stattdessen ihr Replikat den Verlauf aufbewahren.",
     "snapshot-job-unsupported":
       "Snapshot-Job {job} lässt {guest} aus: Die Festplatte {drive} unterstützt keine Snapshots.|Wandeln Sie die Festplatte in qcow2 um, oder verschieben Sie sie auf LVM-thin oder ZFS. Oder nehmen Sie den Gast aus dem Job.",
+    "snapshot-job-passed-disk":
+      "Snapshot-Job {job} lässt {guest} aus: Die Festplatte {drive} ist eine LUN oder ein Gerät des Knotens.|Schließen Sie die Festplatte von Sicherungen aus, dann lassen auch Snapshots sie aus. Oder nehmen Sie den Gast aus dem Job.",
     "snapshot-job-large-disks":
       "Snapshot-Job {job} lässt {guest} aus: Mit mehr als {limit} GiB an qcow2-Festplatten stünde der Gast jedes Mal sekundenlang still.|Verschieben Sie die Festplatten auf LVM-thin oder ZFS. Oder nehmen Sie den Gast aus dem Job, und sichern Sie ihn stündlich auf einen restic-Storage.",
     "snapshot-job-no-space":

@@ -110,7 +110,7 @@ export const deStorage: Shape<typeof enStorage> = {
     enabledText: "Einen deaktivierten Storage verwendet kein Knoten. Seine Daten bleiben.",
     disabled: "deaktiviert",
     missingOn: (nodes) => `auf ${nodes} nicht verfügbar`,
-    addAnyway: "Trotzdem hinzufügen",
+    addDisabled: "Deaktiviert und ohne Test hinzufügen",
     place: "Ort",
     remove: "Entfernen",
     removeOf: (name) => `${name} entfernen`,

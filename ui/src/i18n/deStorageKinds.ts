@@ -42,8 +42,8 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   "Create the folders": "Ordner anlegen",
   "Create a folder for each type of content.": "Für jede Art von Inhalt wird ein Ordner angelegt.",
   "Required mount": "Nur wenn eingehängt",
-  "Use the storage only while a file system is mounted: yes, or the mount point's path.":
-    "Den Storage nur verwenden, solange ein Dateisystem eingehängt ist: yes oder der Pfad des Einhängepunkts.",
+  "The mount that the storage needs: yes for its own path, another path, or no. By default, each node needs the mount on which it has seen the storage.":
+    "Der Einhängepunkt, den der Storage braucht: yes für seinen eigenen Pfad, ein anderer Pfad oder no. Ohne Angabe braucht jeder Knoten den Einhängepunkt, auf dem er den Storage gesehen hat.",
   Folders: "Ordner",
   "Other folders for the types of content.": "Abweichende Ordner für die Arten von Inhalt.",
   "No copy-on-write": "Ohne Copy-on-Write",

@@ -110,7 +110,6 @@ export const enErrors = {
       "Storage {storage} is not available on {node}. Add that node in the storage's settings.",
     "storage-unavailable": "Storage {storage} is not available. Check its server or its disk.",
     "storage-test-failed": "The test on {node} failed, so storage {storage} was not added: {reason}",
-    "storage-added-unusable": "Storage {storage} was added, but {node} can't use it yet: {reason}",
     "storage-untested": "Storage {storage} was added without a test, because {node} does not use it.",
     "key-to-save": "Keep a copy of {file} outside the cluster. Without it, nobody can restore the backups.",
     "key-kept": "The previous encryption key is now in {file}, where restores find it. Keep your copy too.",

@@ -101,7 +101,7 @@ export const enStorage = {
     enabledText: "No node uses a disabled storage. Its data stays.",
     disabled: "disabled",
     missingOn: (nodes: string) => `not available on ${nodes}`,
-    addAnyway: "Add anyway",
+    addDisabled: "Add it disabled, without a test",
     place: "Location",
     remove: "Remove",
     removeOf: (name: string) => `Remove ${name}`,

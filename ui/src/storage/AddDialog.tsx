@@ -6,7 +6,7 @@
  */
 
 import { Fragment, useEffect, useState } from "react";
-import { Button, FormGroup } from "@patternfly/react-core";
+import { Button, Checkbox, FormGroup } from "@patternfly/react-core";
 import { addStorage, scan, useScans, type StorageKind } from "../api/storages";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -57,15 +57,12 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
     ...changedValues(settings, values),
   };
 
-  // A server may be off for now, so some kinds can be added after a failed test.
-  const [tested, setTested] = useState<string>();
-  const hasFailed =
-    state.failure?.coded?.code === "storage-test-failed" && tested === JSON.stringify(request);
-  const insists = hasFailed && kind.saved_despite_failure === 1;
+  // A server may be off for now, so a storage that has failed its test can be added disabled.
+  const [isDisabled, setDisabled] = useState(false);
+  const hasFailed = state.failure?.coded?.code === "storage-test-failed";
   const submit = () =>
     attempt(async () => {
-      setTested(JSON.stringify(request));
-      const key = await addStorage({ ...request, "must-work": insists ? undefined : 1 });
+      const key = await addStorage(isDisabled ? { ...request, disable: 1 } : request);
       if (key) setNewKey(key);
       else onClose();
     });
@@ -120,7 +117,7 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
     <Dialog
       title={t.storageEntries.addOf(say(kind.title))}
       attempt={state}
-      submit={insists ? t.storageEntries.addAnyway : t.storageEntries.add}
+      submit={t.storageEntries.add}
       ready={isFilled && !local.isPending && users.length > 0 && (!asksPassword || repeated === password)}
       onSubmit={() => void submit()}
       onClose={onClose}
@@ -140,6 +137,14 @@ export function AddDialog({ kind, nodes, onClose }: Props) {
         {types.length === 1 && contentField}
         {advanced.map(draw)}
       </MoreSettings>
+      {(hasFailed || isDisabled) && (
+        <Checkbox
+          id="disable"
+          label={t.storageEntries.addDisabled}
+          isChecked={isDisabled}
+          onChange={(_, checked) => setDisabled(checked)}
+        />
+      )}
     </Dialog>
   );
 }

@@ -41,6 +41,18 @@ SNAPSHOT_JOB_UNSUPPORTED = ProblemType(
     view=View(datacenter="snapshots"),
     manual="guests.md",
 )
+SNAPSHOT_JOB_PASSED_DISK = ProblemType(
+    "snapshot-job-passed-disk",
+    Severity.WARNING,
+    values="vmid job drive",
+    message="Snapshot job {job} leaves out {guest}: its disk {drive} is a LUN or a device of the node.",
+    remedy="Give that disk backup=0, which leaves it out of snapshots and backups. Otherwise take the guest "
+    "out of the job.",
+    page_remedy="Exclude that disk from backups, which also leaves it out of snapshots. Otherwise take the "
+    "guest out of the job.",
+    view=View(datacenter="snapshots"),
+    manual="guests.md",
+)
 SNAPSHOT_JOB_LARGE_DISKS = ProblemType(
     "snapshot-job-large-disks",
     Severity.WARNING,
@@ -100,6 +112,10 @@ class Obstacles:
         vmid = config.vmid
         if self.is_synchronous(vmid):
             return SNAPSHOT_JOB_SYNCHRONOUS.at(Object.guest(vmid), vmid=vmid, guest=config.label, job=job)
+        for key in tree.beyond_reach(config):
+            return SNAPSHOT_JOB_PASSED_DISK.at(
+                Object.guest(vmid), vmid=vmid, guest=config.label, job=job, drive=key
+            )
         qcow2_bytes = 0
         for key, disk in tree.disks(config).items():
             taken_by = None

@@ -69,6 +69,7 @@ def feature(ctx: Context, config: GuestConfig, name: str, snapshot: str) -> Feat
 def _has_feature(storages: Storages, config: GuestConfig, feature: str, snapshot: str) -> bool:
     try:
         if feature == "snapshot":
+            tree.check_reach(config)
             Disks(storages, config.vmid, None).check(tree.disks(config))
             return not config.template
         drives = plan.drives(config, snapshot)

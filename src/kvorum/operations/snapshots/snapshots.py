@@ -86,6 +86,8 @@ class Snapshots:
         if config.template:
             raise GuestError(f"{config.label} is a template; templates have no snapshots")
         tree.check_name(config, name)
+        if tree.EXPIRY not in (extra or {}):  # the snapshot for an undo keeps what it can
+            tree.check_reach(config)
         self._closed(vmid).check(_covered(config, name, extra))
         return config
 

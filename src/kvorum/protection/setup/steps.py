@@ -66,7 +66,7 @@ class Steps:
             case "keep":
                 return await self._keep(ctx, vmid, step)
             case "add-storage":
-                return await self.call(ctx, "POST", "/storage", {**step.settings, "must-work": 1})
+                return await self.call(ctx, "POST", "/storage", dict(step.settings))
             case "schedule":
                 return await self._schedule(ctx, vmid, step)
             case "back-up":

@@ -25,6 +25,8 @@ class Mounted:
     """Whether it was mounted for writing. After an error, the file system may refuse that all the same."""
     source: str = ""
     """The device, the dataset or the export that was mounted."""
+    root: str = "/"
+    """The folder of the file system that the mount shows."""
 
 
 def read(table: Path = TABLE) -> Iterator[Mounted]:
@@ -33,9 +35,15 @@ def read(table: Path = TABLE) -> Iterator[Mounted]:
         mount_fields, _, rest = line.partition(" - ")
         fields, system_fields = mount_fields.split(), rest.split()
         major, _, minor = fields[2].partition(":")
-        path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
+        path = unescaped(fields[4])
         device, options = os.makedev(int(major), int(minor)), frozenset(system_fields[-1].split(","))
-        yield Mounted(path, system_fields[0], device, options, fields[5].startswith("rw"), system_fields[1])
+        kind, source, is_writable = system_fields[0], system_fields[1], fields[5].startswith("rw")
+        yield Mounted(path, kind, device, options, is_writable, source, unescaped(fields[3]))
+
+
+def unescaped(field: str) -> str:
+    """Returns a path that the mount table or fstab(5) has written with octal escapes."""
+    return _OCTAL.sub(lambda match: chr(int(match[1], 8)), field)
 
 
 def of_file(path: Path) -> Mounted | None:

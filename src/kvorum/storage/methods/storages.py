@@ -195,14 +195,6 @@ class CreateParameters(StorageSettings):
             "s3:HOST/BUCKET. It can't be changed later."
         ),
     )
-    must_work: Boolean | None = Field(
-        None,
-        alias="must-work",
-        description=(
-            "Refuse the storage if its test fails. Without this, these kinds are added with a warning: "
-            f"{', '.join(name for name, kind in sorted(KINDS.items()) if kind.saved_despite_failure)}."
-        ),
-    )
 
 
 class UpdateParameters(StorageSettings):
@@ -294,11 +286,11 @@ async def index(ctx: Context, p: IndexParameters) -> list[Marked[EntryRow]]:
     option_groups=option_groups(),
 )
 async def create(ctx: Context, p: CreateParameters) -> Stored:
-    """Add a storage to the cluster. The node that gets the request tests the storage first."""
+    """Add a storage to the cluster. Unless it is disabled, it must pass a test on this node."""
     storages = ctx.service(Storages)
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
-    options = {key: value for key, value in p.options(frozenset({"type", "must-work"})).items() if value}
+    options = {key: value for key, value in p.options(frozenset({"type"})).items() if value}
     given = {key: options.pop(key) for key in KEYS if key in options}
     options.setdefault("content", ",".join(entry_of(p.type, p.storage, options).content))
     if path := entry_of(p.type, p.storage, options).path:
@@ -332,7 +324,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if entry.available_on(node := ctx.store.node):
         async with storages.testing(entry, secrets) as failure:
             if failure:
-                ctx.warnings.append(_judge_failure(entry, node, failure, must_work=bool(p.must_work)))
+                raise _test_failed(entry, node, failure)
             await save()
     else:
         await save()
@@ -533,17 +525,14 @@ async def _warn_of_copies(ctx: Context, storage: str) -> None:
         )
 
 
-def _judge_failure(entry: StorageEntry, node: str, failure: str, *, must_work: bool) -> CodedWarning:
-    """Returns the warning for a new storage that failed its test, or raises the error that refuses it."""
+def _test_failed(entry: StorageEntry, node: str, failure: str) -> StorageError:
+    """Returns the error that refuses a new storage."""
     reason = re.sub(rf"^(unable to activate )?storage '{re.escape(entry.id)}': ", "", failure)
-    if must_work or not entry.kind.saved_despite_failure:
-        raise StorageError(
-            f"storage '{entry.id}' was not added, because its test on node '{node}' failed: {reason}"
-        ).because(ErrorCode.STORAGE_TEST_FAILED, storage=entry.id, node=node, reason=reason)
-    return CodedWarning(
-        f"storage '{entry.id}' was added, but node '{node}' can't use it yet: {reason}",
-        ErrorCode.STORAGE_ADDED_UNUSABLE.cause(storage=entry.id, node=node, reason=reason),
-    )
+    reason = reason.replace(f"run 'pvesm set {entry.id} --is_mountpoint 0'", "give '--is_mountpoint 0'")
+    return StorageError(
+        f"storage '{entry.id}' was not added, because its test on node '{node}' failed: {reason}; "
+        "to add it without a test, give '--disable 1'"
+    ).because(ErrorCode.STORAGE_TEST_FAILED, storage=entry.id, node=node, reason=reason)
 
 
 def _destination(entry: StorageEntry) -> dict[str, object]:

@@ -77,6 +77,7 @@ class BtrfsStorage(DirectoryStorage):
     async def _free(self, volume: VolumeId) -> bool:
         if not _is_subvolume(volume):
             return await super()._free(volume)
+        await asyncio.to_thread(self._check_mounted)
         await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
         return await asyncio.shield(asyncio.to_thread(_remove, self._subvolume_path(volume)))
 

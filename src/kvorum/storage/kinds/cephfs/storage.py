@@ -33,7 +33,6 @@ class CephFsStorage(NetworkStorage, OnCeph):
     type = "cephfs"
     title = "CephFS"
     place = "{fs-name}{subdir}"
-    saved_despite_failure = False
     supported_content = ("iso", "vztmpl", "backup", "snippets", "import")
     default_content = "backup"
     secrets = (dataclasses.replace(KEYRING, bare=True),)

@@ -17,14 +17,14 @@ import re
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, Self
 
 import msgspec
 
 from kvorum.core import property_string
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.storage import prune
+from kvorum.storage import own_mounts, prune
 from kvorum.storage.disks import (
     DiskStorage,
     base_reassign_error,
@@ -46,7 +46,7 @@ from kvorum.storage.images import (
     qcow2_snapshots,
     stamps,
 )
-from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.kind import CheckMount, NodeResources, OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory import attributes, copied_snapshots
 from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.model import (
@@ -102,10 +102,7 @@ FOLDER_SETTINGS = (
         "create-subdirs", bool, label="Create the folders", advanced=True, default="1",
         description="Create a folder for each type of content.",
     ),
-    Setting(
-        "is_mountpoint", label="Required mount", advanced=True, example="yes",
-        description="Use the storage only while a file system is mounted: yes, or the mount point's path.",
-    ),
+    own_mounts.SETTING,
     Setting(
         "content-dirs", label="Folders", advanced=True, example="iso=isos,backup=copies",
         description="Other folders for the types of content.",
@@ -136,7 +133,6 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     type = "dir"
     title = "Directory"
-    saved_despite_failure = True
     settings: ClassVar[tuple[Setting, ...]] = (PATH, SHARED, *FOLDER_SETTINGS, VOLUME_CHAIN)
     supported_content = ("images", "rootdir", *_FOLDERS)
 
@@ -146,10 +142,8 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             return InvalidSetting(
                 "path", f"'{entry.path}' is not an absolute path", "a path that starts with '/'"
             )
-        try:
-            _mount_point(entry)
-        except ValueError as error:
-            return InvalidSetting("is_mountpoint", str(error), "yes, no, or the path of the mount point")
+        if invalid := own_mounts.invalid_setting(entry):
+            return invalid
         try:
             _parse_content_dirs(entry)
         except ValueError as error:
@@ -157,8 +151,13 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             return InvalidSetting("content-dirs", str(error), allowed)
         return None
 
-    def __init__(self, entry: StorageEntry) -> None:
+    @classmethod
+    def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
+        return cls(entry, resources.check_mount)
+
+    def __init__(self, entry: StorageEntry, check_mount: CheckMount = own_mounts.check_setting) -> None:
         super().__init__(entry)
+        self._check_mount = check_mount
         self._custom_folders = _parse_content_dirs(entry)
 
     @property
@@ -181,12 +180,12 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
     async def activate(self) -> None:
         await asyncio.to_thread(self._activate)
 
+    def _check_mounted(self) -> None:
+        """Without its mount, the storage would seem to have lost its volumes, or show other ones."""
+        self._check_mount(self.entry, self.root)
+
     def _activate(self) -> None:
-        mount_point = _mount_point(self.entry)
-        if mount_point is not None and not mount_point.is_mount():
-            raise StorageError(
-                f"unable to activate storage '{self.id}': '{mount_point}' is not mounted; mount it"
-            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
+        self._check_mounted()
         may_create = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
         try:
             if may_create:
@@ -231,6 +230,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     async def _free(self, volume: VolumeId) -> bool:
         path, disk = self.path(volume), DiskName.parse(volume.name)
+        await asyncio.to_thread(self._check_mounted)
         if volume.name.startswith("backup/"):
             await asyncio.to_thread(attributes.remove_sidecars, path, volume)
         if clones := await self.clones(volume):
@@ -240,6 +240,10 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             for copy in await asyncio.to_thread(copied_snapshots.copies, path):
                 await asyncio.to_thread(disk_files.remove, copy, False)
         return await asyncio.shield(asyncio.to_thread(disk_files.remove, path, disk is not None))
+
+    async def _must_exist(self, volume: VolumeId) -> None:
+        await asyncio.to_thread(self._check_mounted)
+        await super()._must_exist(volume)
 
     def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         disk = self._disk(volume)
@@ -366,6 +370,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         await asyncio.to_thread(attributes.write_verification, self.path(volume), volume, verification)
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
+        self._check_mounted()
         return self._list(vmid, frozenset(content))
 
     async def snapshot_bytes(self, disks: Sequence[Volume]) -> Mapping[str, int]:
@@ -375,6 +380,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         return await self.access(qcow2_snapshots.held_bytes_of_all, paths)
 
     def owners_blocking(self) -> frozenset[int]:
+        self._check_mounted()
         # Any file counts, such as a container's subvolume.
         folders = (path.parent.name for path in self.images.glob("[0-9]*/[!.]*"))
         return frozenset(int(name) for name in folders if name.isdecimal())
@@ -536,17 +542,6 @@ def _fails_to_stat(path: Path) -> bool:
     except OSError as error:
         return not isinstance(error, FileNotFoundError)
     return False
-
-
-def _mount_point(entry: StorageEntry) -> Path | None:
-    """Returns the directory that must be a mount point before the storage can be used, or ``None``.
-
-    Raises ``ValueError`` for an ``is_mountpoint`` that is neither a boolean nor a path.
-    """
-    text = entry.options.get("is_mountpoint")
-    if text is not None and text.startswith("/"):
-        return Path(text)
-    return Path(entry.path) if flag(text) else None
 
 
 def _parse_content_dirs(entry: StorageEntry) -> Mapping[str, str]:

@@ -84,6 +84,9 @@ class NetworkStorage(DirectoryStorage):
     async def activate(self) -> None:
         await self._check()
 
+    def _check_mounted(self) -> None:
+        """The worker checks the mount, because a look at it could hang the daemon."""
+
     def devices_blocking(self, content: str) -> set[str]:
         place = [self.entry.options.get(key, "") for key in ("server", "export", "share")]
         return {" ".join(place)} if any(place) else set()

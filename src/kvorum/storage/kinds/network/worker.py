@@ -122,6 +122,9 @@ class MountedDirectory(DirectoryStorage):
         """Calls a function that accesses files of this storage, and returns its result."""
         return function(*arguments)
 
+    def _check_mounted(self) -> None:
+        self.check()
+
     def _activate(self) -> None:
         self.check()
 

@@ -18,12 +18,12 @@ from kvorum.core.reconciler import until
 from kvorum.keep import backups as keep_backups
 from kvorum.keep import rules
 from kvorum.keep.permit import Permit, Thing
-from kvorum.storage import prune
+from kvorum.storage import own_mounts, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import backing, silence
-from kvorum.storage.kind import NodeResources
+from kvorum.storage.kind import CheckMount, NodeResources
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
 from kvorum.storage.kinds.restic import own_password
 from kvorum.storage.kinds.restic.address import address_error
@@ -78,7 +78,6 @@ class ResticStorage(BackupStorage[Snapshot]):
 
     type = "restic"
     title = "restic (incremental backups)"
-    saved_despite_failure = True
     settings = (
         Setting(
             "repository", fixed=True, required=True, label="Repository", example="/mnt/backup/restic",
@@ -90,6 +89,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             description="The user at a REST server, or the access key for S3.",
         ),
         replace(SHARED, only_if=StartsWith("repository", ("/",))),
+        replace(own_mounts.SETTING, only_if=StartsWith("repository", ("/",))),
         Setting(
             OWN_PASSWORD, bool, fixed=True, label="Password in the folder", advanced=True,
             only_if=StartsWith("repository", ("/",)),
@@ -134,7 +134,7 @@ class ResticStorage(BackupStorage[Snapshot]):
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
         address = entry.options.get("repository", "")
-        if invalid := address_error(address):
+        if invalid := address_error(address) or own_mounts.invalid_setting(entry):
             return invalid
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
@@ -150,7 +150,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         reader = resources.cache.get(entry.id)
         if not isinstance(reader, CatalogReader) or reader.repository != repository:
             reader = resources.cache[entry.id] = CatalogReader(repository)
-        return cls(entry, reader, resources.postponed)
+        return cls(entry, reader, resources.postponed, resources.check_mount)
 
     @classmethod
     async def try_secrets(
@@ -158,11 +158,18 @@ class ResticStorage(BackupStorage[Snapshot]):
     ) -> None:
         """Check that new passwords open the repository. With ``is_new``, create a missing repository."""
         reader = CatalogReader(_repository(entry, resources, secrets))
-        await cls(entry, reader, resources.postponed).connect(create=is_new)
+        await cls(entry, reader, resources.postponed, resources.check_mount).connect(create=is_new)
 
-    def __init__(self, entry: StorageEntry, reader: CatalogReader, postponed: PostponedRemovals) -> None:
+    def __init__(
+        self,
+        entry: StorageEntry,
+        reader: CatalogReader,
+        postponed: PostponedRemovals,
+        check_mount: CheckMount,
+    ) -> None:
         super().__init__(entry)
         self._reader, self._postponed = reader, postponed
+        self._check_mount = check_mount
         self.repository = reader.repository
 
     @property
@@ -175,6 +182,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         With ``create``, a missing repository is initialized. Raises ``StorageError``.
         """
         run = self.repository.run
+        await asyncio.to_thread(self._check_mounted)
         try:
             await asyncio.to_thread(run, "cat", "config", "--no-lock", deadline_s=CONNECT_DEADLINE_S)
         except RepositoryMissing:
@@ -199,6 +207,7 @@ class ResticStorage(BackupStorage[Snapshot]):
 
         ``create`` initializes a missing repository. A local repository needs an existing, empty directory.
         """
+        await asyncio.to_thread(self._check_mounted)
         try:
             return (await asyncio.to_thread(self._reader.read)).without(self._postponed.ids())
         except RepositoryMissing:
@@ -385,10 +394,15 @@ class ResticStorage(BackupStorage[Snapshot]):
             await self.forget(old, rewritten | self._garbage_permit(catalog))
         return True
 
+    def _check_mounted(self) -> None:
+        if (directory := self.repository.directory) is not None:
+            self._check_mount(self.entry, directory)
+
     def _is_empty(self) -> bool:
         """Returns whether the repository's address is the path of an empty directory. This call blocks."""
         if (directory := self.repository.directory) is None:
             return False
+        self._check_mounted()  # a mount point is empty too
         try:
             return (
                 not any(directory.iterdir())

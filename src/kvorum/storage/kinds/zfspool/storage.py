@@ -87,7 +87,6 @@ class ZfsPoolStorage(DiskStorage, Activation, Snapshots, LinkedClones):
 
     type = "zfspool"
     title = "ZFS"
-    saved_despite_failure = True
     settings = (
         Setting(
             "pool", required=True, label="Pool or dataset", description="The pool or dataset for the disks.",
