@@ -74,15 +74,19 @@ class Operations(BackupOperations, Incidents):
             if volume not in is_shared or is_all or (is_shared[volume] and self._maybe("all", 0.85))
             if not self._is_read_only(key)
         }
-        if self._aims is None:  # a write would change that snapshot; see ``ledger_scripts.UNMENDED``
-            undo = {each.mark for each in self._ledger.holdings if each.is_undo and each.kind == "snapshot"}
-            kept = {key for key, mark in self.outcomes.attached(self._vmid) if mark in undo}
-            disks = {key: name for key, name in disks.items() if not (key in kept and name.endswith(".raw"))}
         if not disks or self._seen.config.get("template"):
             raise NotNow
         marks, runs = {key: next(self._numbers) for key in disks}, await self._runs()
         self._note(f"  marks {marks}")
         self.outcomes.changes(self._vmid)
+        # An undo has no copy of a raw disk that the guest still has, and the plan has said so.
+        attached = self.outcomes.attached(self._vmid)
+        raw = {mark for key, mark in attached if disks.get(key, "").endswith(".raw")}
+        self._ledger.release(
+            lambda each: (
+                each.is_undo and (each.kind, each.vmid) == ("snapshot", self._vmid) and each.mark in raw
+            )
+        )
         for key, mark in marks.items():
             self.outcomes.note_write(self._vmid, key, mark)
         if self._type == "lxc":

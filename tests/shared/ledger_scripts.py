@@ -118,6 +118,5 @@ UNMENDED = {
     "a failover keeps the history of a detached disk",
     "a failover keeps the history from before a restore",
     "a template's failover keeps the history",
-    "an undo has the raw disk that it has kept",
 }
 """The faults that Kvorum still has. A seed passes over them, in the places that name this set."""

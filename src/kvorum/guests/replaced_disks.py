@@ -16,6 +16,7 @@ from kvorum.guests import disk_ids
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
+from kvorum.keep import going_back
 from kvorum.store import Delete, Store, Write
 
 PATH = "replaced-disks/{vmid}"
@@ -50,6 +51,35 @@ def since_replica(store: Store, vmid: int, at: float, ids: Mapping[str, str]) ->
     """
     losses = ((key, loss) for key, loss in _read(store, vmid).items() if ids.get(key) not in loss.ended)
     return {key for key, loss in losses if int(loss.at) > at or ids.get(key) in loss.ids}
+
+
+def in_snapshot(store: Store, config: GuestConfig, name: str) -> set[str]:
+    """Returns the keys of a replica in the guest's own disks whose volumes now hold another disk.
+
+    On a job's target, a key's new disk takes the volume of its earlier one, and that one's states stay in it.
+    """
+    if not tree.is_point_name(name):
+        return set()
+    point, ids = tree.snapshot(config, name), disk_ids.read(store, config.vmid) or {}
+    losses, present = _read(store, config.vmid), volumes_of(config)
+    replaced = since_replica(store, config.vmid, point.taken_at, point.ids)
+    # The only disk that a key has lost since is the replica's own.
+    returned = {
+        (key, loss.volume)
+        for key, loss in losses.items()
+        if int(loss.earlier) <= point.taken_at and point.ids.get(key) not in loss.ids[:-1]
+    }
+    return {
+        key
+        for key, disk in point.disks.items()
+        if disk.file in present
+        and going_back.is_another_disk(
+            point.ids.get(key, ""),
+            disk_ids.of(ids, disk.file).id,
+            known={each.id for each in ids.values()},
+            is_replaced=key in replaced and (key, disk.file) not in returned,
+        )
+    }
 
 
 def since_backup(store: Store, config: GuestConfig, at: float, volumes: Mapping[str, str]) -> set[str]:

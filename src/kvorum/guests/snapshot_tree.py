@@ -12,8 +12,8 @@ interruption, this value tells the daemon what to do: ``prepare`` (taking the sn
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import NotRequired, TypedDict
 
@@ -59,7 +59,10 @@ _STORED_WORDS = "Restore point"
 POINT_PREFIX = "replica-"
 """The beginning of the name of a restore point's snapshot. The point's id follows."""
 _SCOPE = "snapscope"
-"""Has the value ``disks`` during a rollback that leaves the guest's settings as they are."""
+"""Has the value ``disks`` during a rollback that leaves the guest's settings as they are.
+
+The snapshot's keys whose volumes must stay as they are follow: ``disks,-scsi1``.
+"""
 COVERED = "snapdisks"
 """Lists the keys of the disks whose storage has the snapshot, or is ``none``.
 
@@ -411,14 +414,15 @@ def without_incomplete(config: C, name: str) -> C:
     return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
 
 
-def marked(config: C, name: str, step: Step, *, disks_only: bool = False) -> C:
+def marked(config: C, name: str, step: Step, *, disks_only: bool = False, spared: Iterable[str] = ()) -> C:
     """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
 
     ``step`` is the operation that is about to begin: a deletion or a rollback. A rollback with ``disks_only``
-    keeps the guest's settings.
+    keeps the guest's settings, and the volumes that the snapshot has under the ``spared`` keys.
     """
     target = snapshot(config, name)
-    settings = {**_settled(target), "snapstate": step.state} | ({_SCOPE: "disks"} if disks_only else {})
+    scope = {_SCOPE: ",-".join(("disks", *sorted(spared)))} if disks_only else {}
+    settings = {**_settled(target), "snapstate": step.state} | scope
     return _with_section(config, name, settings, target.description).edit({"lock": step.lock})
 
 
@@ -487,18 +491,23 @@ def rolled_back(config: C, name: str, generation: str) -> C:
 
 def disks_to_roll_back(config: GuestConfig, target: Snapshot) -> dict[str, Disk]:
     """Returns the disks that a recorded rollback changes."""
-    return overwritten(config, target.name, disks_only=_SCOPE in target.settings)
+    spared = target.settings.get(_SCOPE, "").split(",-")[1:]
+    return overwritten(config, target.name, disks_only=_SCOPE in target.settings, spared=spared)
 
 
-def overwritten(config: GuestConfig, name: str, *, disks_only: bool) -> dict[str, Disk]:
+def overwritten(
+    config: GuestConfig, name: str, *, disks_only: bool, spared: Collection[str] = ()
+) -> dict[str, Disk]:
     """Returns the disks that a rollback changes. One that keeps the settings leaves detached disks alone."""
     attached = {disk.file for disk in disks(config).values()}
-    return {k: d for k, d in snapshot(config, name).disks.items() if d.file in attached or not disks_only}
+    then = snapshot(config, name).disks.items()
+    return {k: d for k, d in then if (d.file in attached and k not in spared) or not disks_only}
 
 
 def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
     """Returns the configuration in which only the sizes of the disks are those of the snapshot."""
-    sizes = {disk.file: disk.options["size"] for disk in target.disks.values() if "size" in disk.options}
+    written = disks_to_roll_back(config, target).values()
+    sizes = {disk.file: disk.options["size"] for disk in written if "size" in disk.options}
     changes = {"parent": target.name}
     for key, disk in disks(config).items():
         if sizes.get(disk.file) not in (None, disk.options.get("size")):
@@ -509,15 +518,18 @@ def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
     return settled.edit(changes, frozenset({"lock"}))
 
 
-def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool) -> C:
+def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool, missing: Collection[str]) -> C:
     """Returns a restored guest's configuration with the snapshots of the disks that it had before.
 
-    With ``keeps_notes``, the guest keeps its notes too, because no snapshot could bring them back.
+    With ``keeps_notes``, the guest keeps its notes too, because no snapshot could bring them back. The
+    snapshots lose the drives whose volumes are ``missing``, because a new volume may get such a name.
     """
     if keeps_notes and (notes := before.document.description):
         after = after.edit({"description": notes})
     for each in snapshots(before).values():
-        after = with_snapshot(after, each)
+        lost = {key for key, disk in _drives_and_unused(each.settings).items() if disk.file in missing}
+        settings = {key: value for key, value in each.settings.items() if key not in lost}
+        after = with_snapshot(after, replace(each, settings=settings))
     return after
 
 

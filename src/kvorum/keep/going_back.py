@@ -72,3 +72,8 @@ def match(
     targets = {old: new for old, new in sorted(pairs.items()) if now[new].is_writable}
     permit = Permit(Thing.of_content(now[key].volume) for key in targets.values())
     return Match(targets, permit, sorted(then.keys() - pairs.keys()), sorted(now.keys() - targets.values()))
+
+
+def is_another_disk(then: str, now: str, *, known: Collection[str], is_replaced: bool) -> bool:
+    """Returns whether a volume that had the id ``then`` now holds another disk. See ``match``."""
+    return then != now if then and then in known else is_replaced

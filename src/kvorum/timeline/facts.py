@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 from kvorum.core.errors import KvorumError
@@ -16,6 +17,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.interface import Context
+from kvorum.keep.going_back import Match
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.destroy import Removal
 from kvorum.operations.snapshots import undo
@@ -50,8 +52,14 @@ async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes) -> Fac
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER), may_run=True)
     facts = replace(facts, replaced=replaced_disks.since_backup(ctx.store, config, target.entry.time, {}))
-    obstacle = await _obstacle_to_snapshot(ctx, config, undo.scope(ctx, config))
-    return replace(facts, obstacle=obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes))
+    scope, missing = undo.scope(ctx, config), await undo.dispensable(ctx, config)
+    obstacle = await _obstacle_to_snapshot(ctx, config, scope, missing)
+    return replace(
+        facts,
+        obstacle=obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes),
+        covered={disk.file for disk in scope.disks.values()},
+        missing=missing,
+    )
 
 
 async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Facts) -> Facts:
@@ -90,9 +98,22 @@ async def _for_replica(ctx: Context, target: Target, facts: Facts) -> Facts:
     job = jobs(ctx.store).get(copy["job"])
     match = await ctx.service(Rollback).match(job, copy["copy"]) if job is not None else None
     lacks_space = ctx.service(Runner).lacks_space(copy["job"])
-    return replace(
-        facts, match=match, obstacle=effect(Code.NO_SPACE, [copy["node"]]) if lacks_space else None
-    )
+    obstacle = effect(Code.NO_SPACE, [copy["node"]]) if lacks_space else None
+    tight = await _tight_storages(ctx, facts.config, match) if facts.config and match else []
+    return replace(facts, match=match, obstacle=obstacle, tight=tight)
+
+
+async def _tight_storages(ctx: Context, config: GuestConfig, match: Match) -> list[str]:
+    """Returns the thin storages on which the overwritten disks would not fit once more.
+
+    Only the task knows the real need, because that takes a comparison of the stopped guest's disks.
+    """
+    storages, sizes = ctx.service(Storages), Counter[str]()
+    for disk in (config.disks[key] for key in match.targets.values()):
+        if disk.volume is not None and storages.of(disk.volume).is_sparse:
+            sizes[disk.volume.storage] += disk.size_bytes or 0
+    found = (await storages.space.look({*sizes})).items()
+    return sorted(name for name, status in found if status.total and status.avail < sizes[name])
 
 
 async def _for_snapshot(ctx: Context, config: GuestConfig, entry: Entry, facts: Facts) -> Facts:
@@ -100,7 +121,9 @@ async def _for_snapshot(ctx: Context, config: GuestConfig, entry: Entry, facts: 
     assert name
     in_the_way = await snapshots.in_the_way(vmid, name)
     await snapshots.check_rollback(vmid, name, in_the_way)
-    disks = tree.overwritten(config, name, disks_only=keeps_settings(entry, config))
+    disks_only = keeps_settings(entry, config)
+    spared = snapshots.spared(config, name, disks_only=disks_only)
+    disks = tree.overwritten(config, name, disks_only=disks_only, spared=spared)
     written = {disk.file for disk in disks.values()}
     must_run = facts.runs and bool(entry.memory) and not _may_start_from(ctx, vmid, name)
     scope = undo.scope(ctx, config, written, runs=must_run)
@@ -113,6 +136,7 @@ async def _for_snapshot(ctx: Context, config: GuestConfig, entry: Entry, facts: 
         obstacle=obstacle,
         in_the_way=in_the_way,
         covered=covered,
+        spared=spared,
         must_run=must_run,
         saves_memory=must_run and await _can_save_memory(ctx, vmid, scope),
         replaced=replaced_disks.times(ctx.store, vmid).keys(),
@@ -137,9 +161,11 @@ async def _can_save_memory(ctx: Context, vmid: int, scope: undo.Scope) -> bool:
     return False
 
 
-async def _obstacle_to_snapshot(ctx: Context, config: GuestConfig, scope: undo.Scope) -> Effect | None:
-    """Returns why the present state can't be kept as a snapshot."""
-    if not await undo.has_its_disks(ctx, config):
+async def _obstacle_to_snapshot(
+    ctx: Context, config: GuestConfig, scope: undo.Scope, missing: Collection[str] = ()
+) -> Effect | None:
+    """Returns why the present state can't be kept as a snapshot, but for the keys in ``missing``."""
+    if not await undo.has_its_disks(ctx, config, missing):
         return effect(Code.DAMAGED)
     if config.template or config.lock == SUSPENDED:
         return effect(Code.NO_SNAPSHOTS_NOW)

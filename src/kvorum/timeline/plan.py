@@ -45,7 +45,10 @@ class Code(StrEnum):
     LEFT_OUT = "left-out"
     DETACHED = "detached"
     UNCHANGED = "unchanged"
+    NO_UNDO = "no-undo"
     GONE = "gone"
+    MISSING = "missing"
+    LITTLE_SPACE = "little-space"
     OTHER_KEY = "other-key"
     PENDING = "pending"
     SHUT_DOWN = "shut-down"
@@ -84,6 +87,11 @@ _SENTENCES = {
     Code.LEFT_OUT: "Backups leave out {names}: that data stays, but you may have to attach it again.",
     Code.DETACHED: "The disk that is {names} now stays as an unused disk.",
     Code.UNCHANGED: "The data of {names} stays as it is now.",
+    Code.NO_UNDO: "An undo can't take back later writes to {names}, whose format or storage has no "
+    "snapshots.",
+    Code.MISSING: "Its kept states will lack {names}, whose volume is missing.",
+    Code.LITTLE_SPACE: "Storage {names} may lack the space. If the differences don't fit, nothing is "
+    "overwritten.",
     Code.GONE: "The replica's {names} does not come back, because the guest no longer has that disk "
     "attached. A clone of the replica has it.",
     Code.OTHER_KEY: "The disk that is {names} now goes back too, although it had another key then.",
@@ -202,6 +210,12 @@ class Facts:
     """Whether the present state of such a guest can have its memory."""
     replaced: Collection[str] = ()
     """The keys that have got another disk since the backup, or since the guest's last restore."""
+    missing: Collection[str] = ()
+    """The keys whose volumes are missing, if a restore can keep the other disks."""
+    spared: Collection[str] = ()
+    """The keys of a replica in the guest's own disks whose volumes now hold other disks."""
+    tight: Sequence[str] = ()
+    """The guest's storages on which a replica's data may not fit."""
     match: Match | None = None
     """For a rollback to a replica: which disks get its content."""
 
@@ -254,7 +268,7 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
     if way == "snapshot":
         more = _of_snapshot(entry, bool(keep), facts)
     elif way == "backup":
-        more = _of_backup(target, wishes, facts)
+        more = _of_backup(target, wishes, bool(keep), facts)
     elif way == "switch":
         more = _of_switch(target, facts)
     else:
@@ -348,6 +362,7 @@ def _of_replica(entry: Entry, facts: Facts) -> _Said:
     moved = [new for old, new in match.targets.items() if new != old]
     unchanged = sorted({*_lacking_disks(entry), *match.unchanged}.difference(match.targets.values()))
     effects += _naming(Code.OTHER_KEY, moved) + _naming(Code.GONE, match.gone)
+    effects += _naming(Code.LITTLE_SPACE, facts.tight)
     return [], effects + _naming(Code.UNCHANGED, unchanged)
 
 
@@ -357,21 +372,36 @@ def _of_snapshot(entry: Entry, keep: bool, facts: Facts) -> _Said:
     target = tree.snapshot(config, entry.snapshot)
     then = {disk.file for disk in (target.disks | target.whole_disks).values()}
     then.update(restored_volumes(entry, facts) if keep else ())
+    then.difference_update(target.disks[key].file for key in facts.spared)
     attached = {disk.file: key for key, disk in tree.disks(config).items()}
     added = [key for volume, key in attached.items() if volume not in then]
     others = [*tree.left_out(config), *tree.bind_mounts(config)]
     loses = _naming(Code.SNAPSHOTS, facts.in_the_way)
+    # The guest may have written to a disk that the snapshot has only as its present content.
+    whole = {disk.file for disk in target.whole_disks.values()}
+    shared = [key for key, disk in (config.disks | config.unused).items() if disk.file in whole]
+    no_undo = _without_undo([*added, *shared] if keep else [], facts)
+    others += shared
     if keeps_settings(entry, config):
-        return loses, [effect(Code.SAME_SETTINGS), *_naming(Code.UNCHANGED, added + others)]
+        effects = [effect(Code.SAME_SETTINGS), *_naming(Code.GONE, sorted(facts.spared))]
+        return loses, effects + _naming(Code.UNCHANGED, added + others) + no_undo
     written = {disk.file for disk in target.disks.values()}.difference(
         attached, facts.covered if keep else ()
     )
     drives = (config.disks | config.unused).items()
     loses += _naming(Code.OVERWRITTEN, [key for key, disk in drives if disk.file in written])
-    return loses, _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others) + _dropped_changes(config)
+    effects = _naming(Code.DETACHED, added) + _naming(Code.UNCHANGED, others)
+    return loses, effects + no_undo + _dropped_changes(config)
 
 
-def _of_backup(target: Target, wishes: Wishes, facts: Facts) -> _Said:
+def _without_undo(staying: Collection[str], facts: Facts) -> list[Effect]:
+    """Names those of the disks that stay with the guest of which the kept state has no copy of its own."""
+    disks = tree.disks(facts.config).items() if facts.config else ()
+    keys = [key for key, disk in disks if key in staying and disk.file not in facts.covered]
+    return _naming(Code.NO_UNDO, keys)
+
+
+def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Said:
     loses, effects = list[Effect](), list[Effect]()
     if facts.config is None:
         effects.append(effect(Code.CREATED, [target.node]))
@@ -383,6 +413,8 @@ def _of_backup(target: Target, wishes: Wishes, facts: Facts) -> _Said:
         effects.append(effect(Code.FORMER_STORAGES))
     effects += _naming(Code.LEFT_OUT, target.entry.detaches or ()) + _dropped_changes(facts.config)
     effects += _naming(Code.DETACHED, sorted(facts.replaced))
+    effects += _naming(Code.MISSING, sorted(facts.missing) if keeps_snapshots(wishes, facts) else [])
+    effects += _without_undo([*(target.entry.detaches or ()), *facts.replaced] if keep else [], facts)
     if len(target.places) > 1:
         effects.append(effect(Code.READ_FROM, [target.places[0].name]))
     if (result := target.places[0].verification) is None or result.state == "failed":

@@ -21,6 +21,7 @@ from images_world import image_io
 from sample_archives import write_archive
 from skips import needs_qemu
 
+from kvorum.backup.archive import seek_table
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore import live, resuming
 from kvorum.backup.restore.restore import Restores
@@ -427,3 +428,29 @@ async def test_a_live_restore_overwrites_no_vm_and_needs_a_backup_that_allows_it
     with pytest.raises(KvorumError, match=r"web.vma.zst' can't be restored live"):
         await restored.restore()
     restored.assert_nothing_left()
+
+
+async def test_a_restore_goes_on_past_a_damaged_piece_only_when_asked_and_keeps_the_writes(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def write(guest: RunningGuest) -> None:
+        for command in ("write -P 9 6M 64k", "flush"):
+            await io(guest, "scsi0", command)
+
+    with pytest.raises(KvorumError, match="no interrupted live restore"):
+        await restored.live.past_damage(101, str(restored.archive))
+    with restored.archive.open("r+b") as file:
+        starts = seek_table.read(file)
+        assert starts is not None
+        file.seek(starts[4] + 20)  # this window begins just after the first MiB of virtio2
+        file.write(b"bad")
+    before_mirroring(monkeypatch, write)
+    with pytest.raises(BackupError, match="--skip-damaged 1"):
+        await restored.restore()
+    assert await restored.recover(Lines())
+    restored.assert_waits()
+    await (await restored.live.past_damage(101, str(restored.archive))).run(restored.log)
+    await restored.node.manager.stop(101)
+    restored.read("scsi0", "read -P 1 1M 3M", "read -P 9 6M 64k")
+    restored.read("virtio2", "read -P 3 1M 64k", "read -P 0 2M 2M")
+    restored.assert_no_overlay()

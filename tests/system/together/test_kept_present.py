@@ -258,10 +258,12 @@ async def test_a_replica_that_does_not_fit_changes_nothing(three_nodes):
     await start(nodes, size_mib=32)
     await write(nodes, 1, 0, 31)
     point = await replicated(nodes)
+    assert "little-space" not in codes((await plan(nodes, point))["effects"])
     monitor = nodes["n1"].service(lifecycle.GuestManager).require_running(100).monitor
     await monitor.execute("human-monitor-command", {"command-line": 'qemu-io -d scsi0 "discard 0 32M"'})
     await write(nodes, 2, 0)
     small = Target(nodes, room_mib=18, node="n1")
+    assert "little-space" in codes((await plan(nodes, point))["effects"])
     with pytest.raises(TaskFailed, match="not enough space"):
         await go_back(nodes, point)
     assert (nodes.read(100), nodes.runs_on(100), small.used() < 4 * MIB) == (2, "n1", True)
@@ -342,7 +344,6 @@ def images_with(nodes, snapshot_name):
     ]
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the old image goes with only a warning")
 @pytest.mark.parametrize(
     ("method", "parameters"),
     [
@@ -359,12 +360,32 @@ async def test_a_snapshot_of_another_program_outlasts_the_disks_move(three_nodes
     assert images_with(nodes, "by-hand")
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="such a guest gets no snapshot for an undo")
 async def test_a_restore_over_a_guest_with_a_missing_disk_keeps_the_other_disk(three_nodes):
     nodes = three_nodes
     await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
     backup = await back_up(nodes)
+    await power(nodes, "start")
+    await nodes.write(100, 1)
     await snapshot(nodes, "newer")
+    await nodes.write(100, 2)
+    await power(nodes, "stop")
     nodes.image("n1", nodes.config(100).disks["scsi1"].volume).unlink()
-    await restore(nodes, backup)
-    assert images_with(nodes, "newer")
+    made = await plan(nodes, backup)
+    assert "missing" in codes(made["effects"]) and not made["loses"]
+    await undo(nodes, await restore(nodes, backup))
+    assert (nodes.read(100), [*files(nodes)]) == (2, ["scsi0"])
+    await go_back(nodes, "newer")
+    assert nodes.read(100) == 1
+
+
+async def test_the_plans_name_a_disk_whose_later_writes_no_undo_takes_back(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await snapshot(nodes, "one")
+    await configure(nodes, scsi1=RAW)
+    raw = files(nodes)["scsi1"]
+    text, task = await go_back(nodes, "one")
+    assert "can't take back later writes to scsi1" in text
+    await configure(nodes, scsi2=raw)
+    text, _ = await undo(nodes, task)
+    assert "data of scsi2 stays" in text and files(nodes)["scsi1"] == raw

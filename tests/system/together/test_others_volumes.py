@@ -114,9 +114,10 @@ async def test_a_migration_names_what_it_leaves_behind(three_nodes: ThreeNodes) 
     assert stray.exists()
 
 
-async def test_a_move_names_the_snapshots_that_it_deletes(three_nodes: ThreeNodes) -> None:
+async def test_a_move_keeps_a_disk_with_snapshots_that_it_cannot_move(three_nodes: ThreeNodes) -> None:
     await three_nodes.create(100, scsi0="local:0.001,format=qcow2")
     image = three_nodes.image("n1", three_nodes.config(100).disks["scsi0"].volume)
     subprocess.run(["qemu-img", "snapshot", "-c", "byhand", image], check=True)
     move = {"disk": "scsi0", "storage": "shared", "delete": 1}
     assert "'byhand'" in (await three_nodes.run("POST", f"{three_nodes.vm(100)}/move_disk", move)).log
+    assert image.exists() and len(three_nodes.config(100).unused) == 1

@@ -262,7 +262,6 @@ async def test_a_node_with_the_previous_release_gets_no_new_key_and_no_promise(t
     assert f"[replica-{point}]" in text and "snapids" not in text
 
 
-@pytest.mark.xfail(strict=True, reason="a new disk reuses its key's volume, with the earlier disk's states")
 async def test_going_back_in_the_guests_own_disks_spares_another_disk_under_the_same_key(three_nodes):
     point = await two_disks_in_a_replica(cluster := three_nodes)
     await power(cluster, "stop")
@@ -271,8 +270,14 @@ async def test_going_back_in_the_guests_own_disks_spares_another_disk_under_the_
     await power(cluster, "start")
     await cluster.write(100, 7, "scsi1")
     await migrate(cluster, "n2")
-    await go_back(cluster, point, start=0)
-    assert cluster.read(100, "scsi1") == 7
+    with pytest.raises(Exception, match="would overwrite the disk"):
+        await cluster.run("POST", f"{cluster.vm(100)}/snapshot/replica-{point}/rollback")
+    for _ in range(2):  # the first rollback ends the id of scsi0
+        await cluster.write(100, 3)
+        assert {"gone", "unchanged"} <= {*await go_back(cluster, point, start=1)}
+        assert (cluster.read(100), cluster.read(100, "scsi1")) == (1, 7)
+    await cluster.run("POST", f"{cluster.vm(100)}/clone", {"newid": 101, "snapname": f"replica-{point}"})
+    assert cluster.read(101, "scsi1") == 2
 
 
 @pytest.mark.xfail(strict=True, reason="they are listed only when the first run back has taken them over")

@@ -13,7 +13,7 @@ export const deFit = {
     "processor-vendor":
       "{node} hat einen Prozessor eines anderen Herstellers, sodass die VM abstürzen kann. Wählen Sie einen anderen Knoten, oder fahren Sie die VM herunter.",
     "unlisted-snapshot":
-      "{value} ({key}) hat fremde Snapshots, die nicht mitkommen. Löschen Sie sie, oder nehmen Sie ihren Verlust hin.",
+      "{value} ({key}) hat fremde Snapshots, die nicht mitkommen. Die alte Disk bleibt deshalb auf dem bisherigen Knoten, bis Sie sie löschen.",
     "unreferenced-volume": "{value} bleibt zurück, weil es nicht zu den Festplatten der VM gehört.",
     "foreign-volume":
       "Die Festplatte {value} ({key}) gehört nicht zu dieser VM. Entfernen Sie sie zuerst aus der VM.",

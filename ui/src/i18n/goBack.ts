@@ -29,6 +29,11 @@ const enSentences: Sentences = {
   gone: (keys) =>
     `The replica's ${keys} does not come back, because the guest no longer has that disk attached. A clone of the replica has it.`,
   "other-key": (keys) => `The disk that is ${keys} now goes back too, although it had another key then.`,
+  "no-undo": (keys) =>
+    `An undo can't take back later writes to ${keys}, whose format or storage has no snapshots.`,
+  missing: (keys) => `Its kept states will lack ${keys}, whose volume is missing.`,
+  "little-space": (names) =>
+    `Storage ${names} may lack the space. If the differences don't fit, nothing is overwritten.`,
   pending: (keys) => `Its pending changes to ${keys} are dropped.`,
   "shut-down": () => "It is shut down first.",
   stopped: () => "It is stopped at once.",
@@ -103,6 +108,11 @@ const de: typeof en = {
       `${keys} aus dem Replikat kommt nicht zurück, weil diese Disk nicht mehr angeschlossen ist. Ein Klon des Replikats enthält sie.`,
     "other-key": (keys) =>
       `Auch die jetzige Disk ${keys} wird zurückgesetzt. Sie war damals anders angeschlossen.`,
+    "no-undo": (keys) =>
+      `Spätere Änderungen an ${keys} lassen sich nicht rückgängig machen, weil Format oder Storage keine Snapshots kennen.`,
+    missing: (keys) => `In den aufbewahrten Ständen fehlt ${keys}, weil das Volume nicht mehr existiert.`,
+    "little-space": (names) =>
+      `Auf Storage ${names} reicht der Platz vielleicht nicht. Passen die Unterschiede nicht, wird nichts überschrieben.`,
     pending: (keys) => `Die ausstehenden Änderungen an ${keys} werden verworfen.`,
     "shut-down": () => "Der Gast wird vorher heruntergefahren.",
     stopped: () => "Der Gast wird sofort gestoppt.",

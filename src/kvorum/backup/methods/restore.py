@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError
 from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
 from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.parameters import GuestPath
@@ -40,7 +39,8 @@ class RestoreParameters(GuestPath):
     skip_damaged: Boolean = Field(
         False,
         alias="skip-damaged",
-        description="For restic and backup servers: restore damaged pieces as zeros, and list them.",
+        description="For restic and backup servers: restore damaged pieces as zeros, and list them. With "
+        "live-restore, it resumes an interrupted restore in this way, also from a file.",
     )
 
 
@@ -48,10 +48,6 @@ class RestoreParameters(GuestPath):
         protected=True, task=True, commands=(Command("qmrestore", "archive", "vmid"),))  # fmt: skip
 async def restore(ctx: Context, p: RestoreParameters) -> Work:
     """Restore a VM's configuration and disks from a backup."""
-    if p.skip_damaged and p.live_restore:
-        raise ParameterError(
-            {"skip-damaged": "a live restore can't skip pieces; leave out one of the options"}
-        )
     options = RestoreOptions(
         p.vmid, p.archive, p.storage or "", unique=p.unique, force=p.force, start=p.start,
         live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit, archive_node=p.archive_node or "",

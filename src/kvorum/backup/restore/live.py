@@ -79,6 +79,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the VM may have written to the overlays."""
     is_copied: bool = False
     """Whether the volumes were complete and durable. If the VM has no lock too, the restore is done."""
+    skips_damage: bool = False
+    """Whether the user has accepted zeros for the backup's damaged pieces."""
 
 
 class LiveRestore:
@@ -154,10 +156,13 @@ class LiveRestore:
         files, resources = self._manager.starter.files, self._manager.starter.resources
         files.prepare()
         self._socket.unlink(missing_ok=True)
+        job = Serve(archive=archive, socket=str(self._socket), skips_damage=self._record.skips_damage)
         try:
-            async with client.served(Serve(archive=archive, socket=str(self._socket))):
+            async with client.served(job) as failures:
                 await asyncio.to_thread(resources.chown_to_guest, self._config.vmid, self._socket)
                 yield
+            for failure in failures if job.skips_damage else ():
+                self._log.warn(f"a disk has zeros instead of a damaged piece; check it: {failure.text}")
         finally:
             self._socket.unlink(missing_ok=True)
 

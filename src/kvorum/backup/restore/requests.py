@@ -37,6 +37,8 @@ class RestoreWork(Restoring):
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
         registry, vmid = ctx.service(GuestManager).registry, options.vmid
+        if options.live and options.skips_damage:  # only root can ask for that
+            return await self._restores.live.past_damage(vmid, options.archive)
         config = registry.vm_config(vmid) if registry.exists(vmid) else None
         request = Request(
             Kind.RESTORE, vmid, config, chosen=options.changes or {}, source=vmid, pool=options.pool,

@@ -106,7 +106,7 @@ class Restores:
         live: LiveRestores,
     ) -> None:
         self._manager = manager
-        self._live = live
+        self.live = live
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
@@ -175,6 +175,7 @@ class Restores:
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
             going, permit = undo.given_up(existing, keeps_snapshots=options.keeps_snapshots)
+            lost = await undo.lost_volumes(self._storages, existing, keeps_snapshots=options.keeps_snapshots)
             async with (
                 self._storages.space.reserve(prepared.needs(old_volumes)) as room,
                 self._unfinished.operation(
@@ -194,7 +195,7 @@ class Restores:
                         before, who, prepared.identity, rules=prepared.plan.firewall or ""
                     )
                 new_disks = await self._allocate(prepared, operation, log)
-                after = self._restored_config(prepared, new_disks, before)
+                after = self._restored_config(prepared, new_disks, before, lost)
                 if options.live:
                     await self._restore_live(prepared, before, after, room, operation, rate_kib_s, who, log)
                 else:
@@ -213,7 +214,7 @@ class Restores:
             await power.start(self._manager, vmid, who, log, origin)
 
     def _restored_config(
-        self, prepared: Prepared, new_disks: Mapping[str, Disk], before: VmConfig
+        self, prepared: Prepared, new_disks: Mapping[str, Disk], before: VmConfig, lost: Collection[str]
     ) -> VmConfig:
         """Returns the restored guest's configuration.
 
@@ -228,12 +229,13 @@ class Restores:
         replaced = {disk.volume for key, disk in before.disks.items() if key in covered}
         for ref in volume_references(before, snapshots=False):
             is_disk = ref.is_owned and not ref.disk.is_cdrom and ref.key != "vmstate"
-            if is_disk and ref.volume not in replaced and ref.disk.file not in settings.values():
+            if is_disk and ref.volume not in replaced and ref.disk.file not in (*settings.values(), *lost):
                 settings[free_key("unused", settings)] = ref.disk.file
         after = VmConfig.parse(before.vmid, "", before.document.file).edit(settings)
         if not options.keeps_snapshots:
             return after
-        return tree.with_snapshots_of(before, after, keeps_notes="description" not in (options.changes or {}))
+        keeps_notes = "description" not in (options.changes or {})
+        return tree.with_snapshots_of(before, after, keeps_notes=keeps_notes, missing=lost)
 
     async def _check_target_vmid(self, options: RestoreOptions, *, may_run: bool = False) -> VmConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
@@ -341,7 +343,7 @@ class Restores:
         locked = after.edit({"lock": CREATE_LOCK})
         await self._registry.replace(before, locked, who=who, passwords=prepared.plan.passwords)
         backup = (prepared.archive, prepared.options, prepared.plan.disks)
-        await self._live.run(
+        await self.live.run(
             *backup, locked, room=room, operation=operation, rate_kib_s=rate, who=who, log=log
         )
 

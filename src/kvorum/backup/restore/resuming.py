@@ -4,7 +4,8 @@ A live restore has a ``Record`` until its volumes are complete. Meanwhile the ba
 the VM can only be destroyed. A resumed restore starts the VM on the same overlays, and copies all anew.
 
 The node resumes a restore as soon as the backup can be read. It waits for ``qm disk cleanup``, or for its
-next daemon, if a user has stopped the task, if the backup is damaged, or after ``MAX_FAILURES``.
+next daemon, if a user has stopped the task, if the backup is damaged, or after ``MAX_FAILURES``. Only a user
+can let it go on past a damaged piece.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from kvorum.backup.restore.live import LiveRestore, Overlay, Record, can_be_mirr
 from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core import clock, durable, recovery
-from kvorum.core.errors import KvorumError, OutcomeUnknown
+from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog
@@ -148,6 +149,22 @@ class LiveRestores(Participant):
             copied = [each for each in disks if each not in mirrored]
             await self._watched(intent, archive, restore.run(archive, copied, room, operation))
 
+    async def past_damage(self, vmid: int, backup: str) -> Work:
+        """Returns the task that resumes a restore with zeros for damaged pieces. Raises ``KvorumError``."""
+        found = (record for _, record in await asyncio.to_thread(self._intents.unfinished))
+        record = next((each for each in found if isinstance(each, Record) and each.vmid == vmid), None)
+        if record is None or not record.has_run or self._is_done(record) or vmid in self._running:
+            problem = f"VM {vmid} has no interrupted live restore, and a new one can't skip pieces"
+            raise ParameterError({"skip-damaged": f"{problem}; leave out one of the options"})
+        if backup not in (record.volume, record.path):
+            raise ParameterError({"archive": f"VM {vmid} is restored from '{record.volume or record.path}'"})
+        try:
+            async with asyncio.timeout(FIND_DEADLINE_S):
+                archive = await self._find(record)
+        except OSError as error:
+            raise BackupError(f"can't read '{backup}': {error.strerror or 'no answer'}") from None
+        return Work("qmrestore", str(vmid), partial(self._resume, record, archive, skips_damage=True))
+
     async def _overlay(self, config: VmConfig, archived: ArchiveDisk) -> Overlay:
         volume = config.disks[archived.key].volume
         assert volume is not None
@@ -189,6 +206,11 @@ class LiveRestores(Participant):
             record = intent.record
             assert record is not None
             fate = f"the VM is switched off, and keeps what it has written; {_RESUME}, if the node does not"
+            if not record.skips_damage:
+                fate += (
+                    f"; if the backup is damaged, 'qmrestore {record.volume or record.path} {record.vmid} "
+                    "--live-restore 1 --skip-damaged 1' goes on with zeros for the bad pieces"
+                )
             if not record.has_run:
                 fate = "the VM is removed"
             elif self._is_done(record):
@@ -290,7 +312,9 @@ class LiveRestores(Participant):
         snapshot: Archive = await kind.snapshot_of(volume)
         return snapshot
 
-    async def _resume(self, record: Record, archive: Archive, log: TaskLog) -> None:
+    async def _resume(
+        self, record: Record, archive: Archive, log: TaskLog, skips_damage: bool = False
+    ) -> None:
         vmid, gate = record.vmid, self._manager.gate
         if vmid in self._running:
             raise GuestError(f"the live restore of VM {vmid} goes on already")
@@ -299,7 +323,8 @@ class LiveRestores(Participant):
                 if await asyncio.to_thread(intent.read) != record:
                     raise GuestError(f"the live restore of VM {vmid} has ended meanwhile")
                 await self._manager.end(vmid, "its live restore was interrupted")
-                await save(intent, msgspec.structs.replace(record, is_copied=False))
+                skips = skips_damage or record.skips_damage
+                await save(intent, msgspec.structs.replace(record, is_copied=False, skips_damage=skips))
                 config = await self._with_empty_volumes(record, log)
                 kinds = [(self._storage_of(config, each.key), each) for each in record.overlays]
                 needs = [kind.need(each.size_bytes, 0) for kind, each in kinds if kind.is_sparse]

@@ -227,6 +227,7 @@ class Creation:
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
         old_volumes, permit = undo.given_up(before, keeps_snapshots=plan.keeps_snapshots)
+        lost = await undo.lost_volumes(self._storages, before, keeps_snapshots=plan.keeps_snapshots)
         async with (
             self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
@@ -257,7 +258,7 @@ class Creation:
             after = config.edit({**further, **await more.create(record, log.line)})
             if plan.keeps_snapshots:
                 after = snapshot_tree.with_snapshots_of(
-                    before, after, keeps_notes="description" not in plan.chosen
+                    before, after, keeps_notes="description" not in plan.chosen, missing=lost
                 )
             await self._manager.gate.commit_new_disks(operation, before, after, permit)
 

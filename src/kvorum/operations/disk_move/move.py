@@ -124,8 +124,8 @@ class Mover:
                 return
             source, target = self._storages.of(old), self._storages.get(options.storage)
             to_remove = [old] if options.delete and owned(vmid, disk_of(config, key)) is not None else []
-            if to_remove:
-                await self._warn_of_lost_snapshots(config, old, log)
+            if to_remove and await self._has_others_snapshots(config, old, log):
+                to_remove, options = [], replace(options, delete=False)
             guest = None if key.startswith("unused") else self._manager.qemu(vmid)
             size = await (block_nodes.size(guest.monitor, key) if guest else source.size(old))
             size, format = guest_visible_bytes(key, size), self._format(options, source.format(old))
@@ -156,15 +156,18 @@ class Mover:
             result(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
         )
 
-    async def _warn_of_lost_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> None:
+    async def _has_others_snapshots(self, config: GuestConfig, old: VolumeId, log: TaskLog) -> bool:
+        """Returns whether the old volume must stay, because no copy has its unlisted snapshots."""
         try:
-            if lost := await unlisted_snapshots(self._storages, config, old):
+            if names := await unlisted_snapshots(self._storages, config, old):
                 log.warn(
-                    f"'{old}' has snapshots that the {config.type.noun} does not list, and they are not "
-                    f"moved: {lost}"
+                    f"'{old}' stays as an unused disk, because it has snapshots that the {config.type.noun} "
+                    f"does not list: {names}; delete it when you no longer need them"
                 )
+                return True
         except StorageError as error:  # QEMU may still be able to save a running guest's disk
             log.line(f"the snapshots of '{old}' can't be listed: {error}")
+        return False
 
     def _format(self, options: DiskMoveOptions, current: str) -> str:
         """Returns the new volume's format.

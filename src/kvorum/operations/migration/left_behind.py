@@ -38,10 +38,10 @@ async def _snapshots(storages: Storages, config: GuestConfig, volume: VolumeId, 
     except (KvorumError, TimeoutError) as error:
         return [_unexamined(config, f"the snapshots of '{volume}'", error, str(volume))]
     message = (
-        f"'{volume}' has snapshots that the {config.type.noun} does not list, and a migration leaves them "
-        f"out: {names}"
+        f"'{volume}' has snapshots that the {config.type.noun} does not list, so a migration leaves the "
+        f"old disk behind with them: {names}"
     )
-    remedy = "copy the data that you need from them before the old disk is removed"
+    remedy = f"when you no longer need them, run on the old node: pvesm free {volume}"
     return [Finding(Code.UNLISTED_SNAPSHOT, message, remedy, key, str(volume))] if names else []
 
 

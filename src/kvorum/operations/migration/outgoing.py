@@ -87,8 +87,11 @@ class Outgoing:
             await self._check_no_linked_clones(request)
         await self.check_qemu_allows()
 
-    async def log_notes(self, request: Request, log: TaskLog) -> None:
-        """Log what stays behind, and each thing that a later start would lack on the target."""
+    async def log_notes(self, request: Request, log: TaskLog) -> tuple[str, ...]:
+        """Log what stays behind, and each thing that a later start would lack on the target.
+
+        Returns the old volumes that must not be removed, because they have unlisted snapshots.
+        """
         options = self._options
         config = self._manager.registry.config(options.vmid)
         found = warnings_at_source(
@@ -97,11 +100,13 @@ class Outgoing:
         for warning in found:  # ``log.warn`` would end a faultless migration with the status WARNINGS
             is_harmless = warning.code is Code.CLONE
             log.line(detail(f"note: {warning}") if is_harmless else f"note for the next start: {warning}")
-        for finding in await left_behind(self._storages, config, self.volumes_to_remove(request)):
+        findings = await left_behind(self._storages, config, self.volumes_to_remove(request))
+        for finding in findings:
             if finding.code is Code.UNLISTED_SNAPSHOT:
-                log.warn(finding.message)
+                log.warn(f"{finding.message}; {finding.remedy}")
             else:
                 log.line(f"note: {finding.message}")
+        return tuple(each.value for each in findings if each.code is Code.UNLISTED_SNAPSHOT)
 
     def _check_snapshots_fit(self, config: GuestConfig, disks: Sequence[DiskRequest]) -> None:
         """Raise ``GuestError`` if a storage on the target can't hold a volume's snapshots."""

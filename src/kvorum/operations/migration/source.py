@@ -313,7 +313,7 @@ class Migration:
         match action:
             case Do.CHECK:
                 await self.check()
-                await self._outgoing.log_notes(self._request, self._log)
+                await self._note_what_stays()
             case Do.LOCK:
                 await self._lock()
             case Do.SERVE | Do.TURN:
@@ -359,6 +359,11 @@ class Migration:
                 Failure.TRY_AGAIN
             )
         await self._outgoing.check(config, self._request)
+
+    async def _note_what_stays(self) -> None:
+        assert self._operation is not None
+        if staying := await self._outgoing.log_notes(self._request, self._log):
+            await durable.in_thread(self._operation.keep, staying)
 
     def _check_target(self) -> None:
         store, options = self._manager.store, self._options

@@ -93,7 +93,8 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     manager.gate.ask_participants(
         Operation(Kind.ROLLBACK, vmid, Origin.USER, starts_from=name if starts else "")
     )
-    disks = tree.overwritten(config, name, disks_only=extras.disks_only)
+    spared = snapshots.spared(config, name, disks_only=extras.disks_only)
+    disks = tree.overwritten(config, name, disks_only=extras.disks_only, spared=spared)
     written = {disk.file for disk in disks.values()}
     permit = rules.named([*contents_of(disks), *(Thing.of_state(vmid, each) for each in extras.deleting)])
 

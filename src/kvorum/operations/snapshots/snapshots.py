@@ -27,6 +27,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
 from kvorum.core.task_lines import result
+from kvorum.guests import replaced_disks
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.references import own_volumes, volume_references
@@ -258,6 +259,21 @@ class Snapshots:
             await self._storages.of(snapshot.memory).size(snapshot.memory)
         return config, snapshot
 
+    def spared(self, config: GuestConfig, name: str, *, disks_only: bool) -> set[str]:
+        """Returns the snapshot's keys that a rollback leaves out, because their volumes hold other disks.
+
+        Raises ``GuestError`` if the rollback can't do without them.
+        """
+        keys = replaced_disks.in_snapshot(self._store, config, name)
+        if keys and not (disks_only and tree.overwritten(config, name, disks_only=True, spared=keys)):
+            timeline = config.type.timeline(config.vmid)
+            other = "" if disks_only else f"go back in '{timeline}', or "
+            raise GuestError(
+                f"a rollback to '{name}' would overwrite the disk that {config.label} has got as {min(keys)} "
+                f"since; {other}clone the replica: {timeline} --clone {name.removeprefix(tree.POINT_PREFIX)}"
+            )
+        return keys
+
     async def roll_back(
         self,
         vmid: int,
@@ -285,7 +301,8 @@ class Snapshots:
         ):
             config, snapshot = await self.check_rollback(vmid, name)
             target = config.with_document(config.document.with_values({name: cards or {}}))
-            marked = tree.marked(target, name, Step.ROLL_BACK, disks_only=disks_only)
+            spared = self.spared(config, name, disks_only=disks_only)
+            marked = tree.marked(target, name, Step.ROLL_BACK, disks_only=disks_only, spared=spared)
             permit.check(*contents_of(tree.disks_to_roll_back(marked, tree.snapshot(marked, name))))
             try:
                 await self._registry.replace(config, marked, who=who)

@@ -101,15 +101,28 @@ def may_undo(ctx: Context, vmid: int) -> bool:
     return any(ctx.allowed(f"/vms/{vmid}", each) for each in ("VM.Snapshot", "VM.Snapshot.Rollback"))
 
 
-async def has_its_disks(ctx: Context, config: GuestConfig) -> bool:
-    """Returns whether this node has the guest's present disks, and none has failed."""
-    storages = ctx.service(Storages)
+async def missing_disks(storages: Storages, config: GuestConfig) -> dict[str, str]:
+    """Returns the volumes of a guest's disks that their storages lack, by key. Raises ``KvorumError``."""
+    volumes = {key: disk.volume for key, disk in tree.disks(config).items() if disk.volume is not None}
+    return {key: str(each) for key, each in volumes.items() if not await storages.of(each).exists(each)}
+
+
+async def dispensable(ctx: Context, config: GuestConfig) -> set[str]:
+    """Returns the keys of the missing disks, if the guest's states are of use without them."""
+    with contextlib.suppress(KvorumError):
+        keys = {*await missing_disks(ctx.service(Storages), config)}
+        if keys < tree.disks(config).keys() and "rootfs" not in keys and _may_choose_disks(ctx):
+            return keys
+    return set()
+
+
+async def has_its_disks(ctx: Context, config: GuestConfig, but: Collection[str] = ()) -> bool:
+    """Returns whether this node has the guest's present disks ``but`` some keys, and none has failed."""
     if ctx.service(DiskFailures).of(config.vmid):
         return False
     with contextlib.suppress(KvorumError):
         ctx.service(GuestManager).gate.ask_participants(Operation(Kind.SNAPSHOT, config.vmid, Origin.USER))
-        volumes = [disk.volume for disk in tree.disks(config).values() if disk.volume is not None]
-        return all([await storages.of(volume).exists(volume) for volume in volumes])
+        return (await missing_disks(ctx.service(Storages), config)).keys() <= {*but}
     return False
 
 
@@ -119,11 +132,13 @@ async def for_restore(
     """Returns the options with what a restore over a guest can keep, and a warning about the rest."""
     if options.is_planned:
         return options, []
-    if not await has_its_disks(ctx, config):
+    missing = await dispensable(ctx, config)
+    if not await has_its_disks(ctx, config, missing):
         names = ", ".join(tree.names_of(config))
         return options, [f"a disk is damaged or missing, so these snapshots are lost: {names}"] * bool(names)
     is_possible = not (config.template or config.lock or scope(ctx, config).unable or is_full(ctx, config))
-    return replace(options, keeps_snapshots=True, keeps_present=is_possible), []
+    warnings = [f"the volume of {key} is missing, so the kept states lack it" for key in sorted(missing)]
+    return replace(options, keeps_snapshots=True, keeps_present=is_possible), warnings
 
 
 def given_up(config: GuestConfig | None, *, keeps_snapshots: bool) -> tuple[list[VolumeId], Permit]:
@@ -135,6 +150,11 @@ def given_up(config: GuestConfig | None, *, keeps_snapshots: bool) -> tuple[list
         own_volumes(config), tree.states(config), in_snapshots=kept, keeps_snapshots=keeps_snapshots
     )
     return [each for each in own_volumes(config) if permit.covers(Thing.of_volume(each))], permit
+
+
+async def lost_volumes(storages: Storages, config: GuestConfig | None, *, keeps_snapshots: bool) -> set[str]:
+    """Returns the volumes that the snapshots lose in a restore. Call this before a new one gets a name."""
+    return {*(await missing_disks(storages, config)).values()} if config and keeps_snapshots else set()
 
 
 async def make_room(ctx: Context, vmid: int, needs: Collection[Need], task_log: TaskLog) -> None:
@@ -216,11 +236,12 @@ async def _take(ctx: Context, vmid: int, written: Collection[str], with_memory: 
         )
 
     found = scope(ctx, config, written, runs=manager.running(vmid) is not None)
+    missing = set() if written else await dispensable(ctx, config)
     try:
         if found.unable:
             raise GuestError(f"the format or the storage of {found.unable[0]} has no snapshots")
         try:
-            await take(found.disks)
+            await take({key: disk for key, disk in found.disks.items() if key not in missing})
         except KvorumError as error:  # a broken image is a common reason for a restore
             if written or not _may_choose_disks(ctx):
                 raise

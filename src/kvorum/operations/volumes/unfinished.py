@@ -125,6 +125,8 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     is_container: bool = False
     runs_from_backup: bool = False
     """Whether a live restore has started the guest. The clean-up switches it off, and keeps it."""
+    staying: tuple[str, ...] = ()
+    """Those of a migration's ``volumes`` that have snapshots which no copy has."""
 
     @property
     def type(self) -> GuestType:
@@ -239,6 +241,10 @@ class VolumeOperation:
         recorded = self.note.volumes
         volumes = recorded[:-1] if volume is None else (*recorded, str(volume))
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
+
+    def keep(self, volumes: tuple[str, ...]) -> None:
+        """Exempt some of a migration's old volumes from the clean-up. This call blocks."""
+        self.write(msgspec.structs.replace(self.note, staying=volumes))
 
     def record_commit(self, data: bytes, since: int, departure: Departure | None) -> None:
         """Record the digest of ``data``, the configuration that a migration will write for its target node.
@@ -488,7 +494,7 @@ class Unfinished:
         unremoved = [
             name
             for name in note.volumes
-            if name not in kept
+            if name not in (*kept, *note.staying)
             if is_own(note.vmid, VolumeId.parse(name))
             and not await self._remove(note, name, permit, task_log)
         ]
