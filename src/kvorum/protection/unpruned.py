@@ -27,7 +27,8 @@ BACKUP_UNREADABLE = ProblemType(
     Severity.WARNING,
     values="node name",
     message="Node {node} can't read all about these backups, so they are not pruned: {name}.",
-    remedy="Check the storage's disk or server. Then test these backups, or delete them.",
+    remedy="Check the storage's disk or server. Then test these backups. Pin those that you need, "
+    "and delete the others.",
     view=View(datacenter="backups"),
     manual="backup.md",
 )

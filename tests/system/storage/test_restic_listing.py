@@ -37,6 +37,7 @@ class Vault:
         [self.files[name]] = {*self.path.glob("snapshots/*")} - {*self.files.values()}
 
     async def back_up(self, day, **fields):
+        await self.kind.begin(100, f"k{day}")
         tags = ",".join(data_tags(f"k{day}", volume(day).name))
         self.kind.repository.run("backup", "--stdin", "--force", "--tag", tags, stdin=f"data {day}")
         self.note_file(f"data {day}")
@@ -115,6 +116,8 @@ async def test_a_lost_pin_holds_every_backup_that_may_have_had_it(vault):
     assert await vault.listed() == [("record", True), ("record", False)]
     assert await vault.kind.free(volume(2), ANYTHING)
     assert await vault.listed() == [("record", True)]
+    await vault.kind.annotate(volume(1), None, True)
+    assert await vault.listed() == [(None, True)]
 
 
 async def test_a_repair_takes_a_damaged_file_from_the_cache(vault):
@@ -166,10 +169,23 @@ async def test_a_sound_listing_takes_one_call_despite_the_banner_of_ssh(vault, t
     assert calls.read_text() == "snapshots\n"
 
 
-@pytest.mark.xfail(
-    strict=True, raises=AssertionError, reason="data without any record looks like an interrupted backup"
-)
-async def test_the_data_of_a_backup_whose_record_has_vanished_stays(vault):
+async def test_the_data_of_a_backup_whose_record_has_vanished_stays_until_a_user_decides(vault):
     vault.files["record 1"].unlink()
     await vault.kind.reclaim(vault.log.append)
-    assert vault.files["data 1"].exists()
+    assert await vault.read(1) == "data 1"
+    await vault.kind.annotate(volume(1), "new notes", False)
+    assert await vault.listed() == [("record", False), (None, False)]
+    await vault.kind.annotate(volume(1), None, True)
+    assert await vault.listed() == [(None, True), (None, False)]
+
+
+async def test_the_node_that_has_not_completed_a_backup_removes_its_data(vault):
+    await vault.kind.begin(100, "k3")
+    vault.kind.repository.run(
+        "backup", "--stdin", "--tag", ",".join(data_tags("k3", volume(3).name)), stdin="3"
+    )
+    vault.note_file("data 3")
+    await vault.back_up(4)
+    assert [unreadable for unreadable, _ in await vault.listed()] == [None] * 3
+    await vault.kind.reclaim(vault.log.append)
+    assert not vault.files["data 3"].exists()

@@ -32,9 +32,11 @@ def test_snapshots_of_other_programs_are_left_alone():
     assert catalog_of([listed("a"), listed("b", "daily"), listed("c", "kvorum-data=c")]) == Catalog()
 
 
-def test_data_without_a_record_is_garbage_only_after_a_complete_backup_of_the_same_guest():
+def test_data_without_a_record_is_garbage_only_if_it_was_interrupted_and_its_guest_has_a_newer_backup():
     snapshots = [data("a", 1), data("b", 2), record("r", "b"), data("c", 3), data("d", 1, vmid=101)]
     catalog = catalog_of(snapshots)
+    assert [bool(backup.state.lost) for backup in catalog.backups] == [True, False] and not catalog.garbage
+    catalog = catalog.without_interrupted(lambda key: True)
     assert [backup.snapshot.id for backup in catalog.backups] == ["b"] and catalog.garbage == ("a",)
     assert catalog_of([*snapshots, listed("x", "kvorum-record=unreadable")]).garbage == ()
 

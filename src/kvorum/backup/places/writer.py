@@ -149,6 +149,7 @@ class Writer:
                 record = Partial(storage=kind.id, file=target.unfinished)
                 await durable.in_thread(intent.write, record)
                 try:
+                    await target.begin(point)
                     packed = await self._fill(order, target, point, log)
                 except KvorumError as error:
                     if not isinstance(error, DamagedSource):  # that is about the original

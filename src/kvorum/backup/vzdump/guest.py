@@ -167,6 +167,7 @@ class GuestBackups:
                     log.line(detail(f"resuming {config.type.noun} again{pause}"))
                 await hook.run("post-restart", *hook_args)
                 progress = ProgressLines(log, partial(self._manager.gate.set_progress, vmid, Kind.BACKUP))
+                await target.begin(point.id)
                 packed = await self._pack(point, target, progress)
             progress.end(packed)
             if options.notes_template:

@@ -93,6 +93,10 @@ class Target(ABC):
         """The backup's volume id. Empty in a directory that belongs to no storage."""
         return self.name
 
+    async def begin(self, point: str) -> None:
+        """Prepare for the job that writes the data. ``point`` is as for ``job``."""
+        return
+
     @abstractmethod
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Writing:
         """Returns the worker job that writes the given configuration files and disks to this target.
@@ -173,6 +177,9 @@ class _Repository(Target):
     catalog: Catalog
     present: Sequence[Backup]
     """All backups of the guest's id. ``catalog`` lacks those from the future."""
+
+    async def begin(self, point: str) -> None:
+        await self.kind.begin(self.vmid, point)
 
     def job(self, point: str, identity: str, configs: dict[str, str], disks: list[Disk]) -> Save:
         options, previous = self.options, self.catalog.newest(self.vmid)

@@ -10,7 +10,11 @@ Adding a snapshot works even while other nodes write their backups.
 No added snapshot hides a backup, because an intruder can add any snapshot on an append-only server.
 
 Before a repair sets an unreadable snapshot aside, it adds a *stand-in* record to each backup that the
-snapshot may have belonged to. A stand-in counts until that snapshot can be read again.
+snapshot may have belonged to. A stand-in counts until that snapshot can be read again, or until a
+user decides anew whether the backup is pinned.
+
+Data without a record is garbage only for the node that knows that it has not completed that backup. To all
+others, the record may have vanished.
 
 **The tags are a stored format.** Add fields, but never rename or remove one.
 """
@@ -20,7 +24,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
@@ -76,6 +80,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     made: Made | None = None
     lost: tuple[str, ...] | None = None
     """In a stand-in, the ids of the unreadable snapshots."""
+    settled: tuple[str, ...] | None = None
+    """The ``lost`` snapshots whose pin no longer matters."""
 
     @property
     def tag(self) -> str:
@@ -123,10 +129,7 @@ class Catalog:
     backups: tuple[Backup, ...] = ()
     """The complete backups, oldest first."""
     garbage: tuple[str, ...] = ()
-    """The ids of the snapshots that are no longer needed.
-
-    The data of an interrupted backup is among them once its guest has a newer complete backup.
-    """
+    """The ids of the snapshots that are no longer needed."""
     parts: tuple[Part, ...] = ()
     unreadable: tuple[str, ...] = ()
     """The ids of the snapshots that can't be read, and that no repair has finished setting aside."""
@@ -134,6 +137,8 @@ class Catalog:
     """While any are unreadable, the data snapshots without a record."""
     stand_ins: tuple[Record, ...] = ()
     """The records that a repair must add before it sets the unreadable snapshots aside."""
+    begun: frozenset[str] = frozenset()
+    """The keys of all data snapshots without a record."""
 
     def without(self, removed: Collection[str]) -> Catalog:
         """Returns the catalog in which the backups with these data snapshots are garbage, unless pinned."""
@@ -144,6 +149,13 @@ class Catalog:
         needed = {id for each in left for id in each.records}
         ids = (id for each in gone for id in (each.snapshot.id, *each.records) if id not in needed)
         return replace(self, backups=left, garbage=(*self.garbage, *dict.fromkeys(ids)))
+
+    def without_interrupted(self, is_interrupted: Callable[[str], bool]) -> Catalog:
+        """Returns the catalog in which the data that never had a record is garbage, by its key."""
+        ids = [
+            each.snapshot.id for each in self.backups if not each.records and is_interrupted(each.state.key)
+        ]
+        return self.without(ids) if ids else self
 
     def until(self, time: float) -> Catalog:
         """Returns the catalog without the backups that are dated after a Unix time."""
@@ -245,22 +257,28 @@ def catalog_of(snapshots: Sequence[SnapshotRow], skipped: Collection[str] = ()) 
             state = msgspec.structs.replace(state, verification=lost)
         backups[name] = Backup(name, vmid, snapshot, state, ids)
     newest = {each.vmid: each.snapshot.time for each in reversed(backups.values())}
-    garbage, parts = list[str](), list[Part]()
+    garbage, parts, doubtful = list[str](), list[Part](), dict[str, Backup]()
     for snapshot, key, name, vmid in unfinished:
         origin, _, number = key.partition(_PART)
         is_overtaken = vmid in newest and newest[vmid] > snapshot.time
-        if is_overtaken or (number and name in backups):
+        if is_overtaken and not number:  # otherwise it may still be written
+            state = Record(key=key, lost=(key,), verification=_without_record(snapshot))
+            name = f"{name}-{snapshot.id[:8]}" if name in backups else name
+            doubtful[name] = Backup(name, vmid, snapshot, state)
+        elif is_overtaken or (number and name in backups):
             garbage.append(snapshot.id)
         elif number.isdecimal():
             parts.append(Part(name, origin, int(number), snapshot.id))
     used = {each.state.key for each in backups.values()}
     for key in sorted(records.keys() - used):  # Kvorum 0.5 forgets the records of a removed backup last
         garbage += [id for id, _ in records[key]] if any(each.removed for _, each in records[key]) else []
-    catalog = Catalog(tuple(reversed(backups.values())), tuple(garbage), tuple(parts))
+    begun = frozenset(key for _, key, _, _ in unfinished)
+    catalog = Catalog(tuple(reversed(backups.values())), tuple(garbage), tuple(parts), begun=begun)
     tags = {tag for row in snapshots for tag in row.tags}
     set_aside = {id for pairs in records.values() for _, each in pairs for id in each.lost or ()} - readable
     if not (unreadable := {*skipped, *undecoded, *(id for id in set_aside if set_aside_tag(id) not in tags)}):
-        return catalog
+        listed = sorted((*doubtful.values(), *catalog.backups), key=lambda each: each.snapshot.time)
+        return replace(catalog, backups=tuple(listed))
     unrecorded = tuple(
         Backup(name, vmid, row, Record(key=key)) for row, key, name, vmid in unfinished if _PART not in key
     )
@@ -280,12 +298,16 @@ def _stand_ins(catalog: Catalog, records: _Records, lost: tuple[str, ...]) -> tu
     gaps |= data.keys() - numbers.keys()
     stand_ins = []
     for key in sorted(gaps if len(gaps - earlier) == len(lost) else {*gaps, *data}) if lost else ():
-        failed = None
-        if key in data and not numbers.get(key):  # the backup may have been interrupted, or failed its check
-            at = int(data[key].snapshot.time.timestamp())
-            failed = Verification(state="failed", time=at, text="its record is lost", damaged="")
+        failed = _without_record(data[key].snapshot) if key in data and not numbers.get(key) else None
         stand_ins.append(Record(key=key, number=_STAND_IN, lost=lost, verification=failed))
     return tuple(stand_ins)
+
+
+def _without_record(data: SnapshotRow) -> Verification:
+    """The backup may have been interrupted, or failed its check."""
+    return Verification(
+        state="failed", time=int(data.time.timestamp()), text="its record is lost", damaged=""
+    )
 
 
 def _records(snapshots: Iterable[SnapshotRow]) -> tuple[_Records, set[str]]:
@@ -305,14 +327,17 @@ def _records(snapshots: Iterable[SnapshotRow]) -> tuple[_Records, set[str]]:
     return records, undecoded
 
 
-def _merged(key: str, records: Iterable[tuple[str, Record]], readable: set[str]) -> Record:
+def _merged(key: str, records: Sequence[tuple[str, Record]], readable: set[str]) -> Record:
     state = Record(key=key)
+    # A first record that has vanished has left no id, so the key stands for it.
+    lost = {key} if all(each.number > 0 for _, each in records) else set[str]()
     for _, record in sorted(records, key=lambda pair: (pair[1].number, pair[0])):
         if record.lost and readable.issuperset(record.lost):
             continue
+        lost = lost.union(record.lost or ()).difference(record.settled or ())
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
         state = msgspec.structs.replace(state, **changes)
-    return state
+    return msgspec.structs.replace(state, lost=tuple(sorted(lost)) or None)
 
 
 def _parse_data_tags(snapshot: SnapshotRow) -> tuple[str, str, int] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -209,7 +209,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         """
         await asyncio.to_thread(self._check_mounted)
         try:
-            return (await asyncio.to_thread(self._reader.read)).without(self._postponed.ids())
+            return await asyncio.to_thread(self._read, self._postponed.ids())
         except RepositoryMissing:
             # Never create a missing directory: its disk is probably not mounted.
             if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
@@ -218,11 +218,35 @@ class ResticStorage(BackupStorage[Snapshot]):
             await self.connect(create=True)
         return await self.catalog()
 
+    def _read(self, removed: Collection[str]) -> Catalog:
+        """An append-only server loses no record. This call blocks."""
+        catalog = self._reader.read().without(removed)
+        return catalog.without_interrupted(lambda key: self.keeps_all or key in self._begun())
+
+    def _begun(self) -> dict[str, Path]:
+        """Returns the file for each backup that this node has begun and not completed, by key."""
+        return {path.name.partition("-")[2]: path for path in self._begun_folder.glob("*-*")}
+
+    @property
+    def _begun_folder(self) -> Path:
+        return Path(self.repository.folder, "begun", self.id)
+
+    async def begin(self, vmid: int, key: str) -> None:
+        """Note that a backup's data is about to be written. Only then is it garbage if it gets no record."""
+        with contextlib.suppress(OSError):  # then a user deletes it
+            await durable.in_thread(durable.write, self._begun_folder / f"{vmid}-{key}", b"")
+
+    def _end_begun(self, vmid: int, unrecorded: Collection[str]) -> None:
+        with contextlib.suppress(OSError):
+            for key, path in self._begun().items():
+                if path.name.startswith(f"{vmid}-") and key not in unrecorded:
+                    durable.remove(path)
+
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if (content and "backup" not in content) or self._is_empty():
             return []
         self._reader.check()  # fail at once if the server is known not to answer
-        catalog = self._reader.read().without(self._postponed.ids())
+        catalog = self._read(self._postponed.ids())
         backups = {backup.name: backup for backup in (*catalog.unrecorded, *catalog.backups)}
         volumes = [self._volume(each) for _, each in sorted(backups.items()) if vmid in (None, each.vmid)]
         if catalog.unreadable:
@@ -277,15 +301,22 @@ class ResticStorage(BackupStorage[Snapshot]):
         await self._add_record(record, LOCK_WAIT_S)
         # Check that the backup still exists. The repository was not locked after the data was read back, so
         # another node may have removed the data in the meantime.
-        await self._backup(volume)
+        catalog = await self.catalog()
+        if (backup := catalog.named(volume.name)) is None:
+            raise self._missing(volume)
+        await durable.in_thread(self._end_begun, backup.vmid, catalog.begun)
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         if (size := len((notes or "").encode(errors="replace"))) > MAX_NOTES_BYTES:
             raise StorageError(
                 f"the notes have {size} bytes; shorten them to {MAX_NOTES_BYTES} for storage '{self.id}'"
             )
+        backup = await self._backup(volume)
+        # New notes may come with the pin as it was read, which decides nothing.
+        is_decided = protected or (protected is not None and backup.state.protected)
+        settled = backup.state.lost if is_decided else None
         await self._add_record(
-            _change_record(await self._backup(volume), notes=notes, protected=protected), wait_s=0
+            _change_record(backup, notes=notes, protected=protected, settled=settled), wait_s=0
         )
 
     async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
