@@ -92,6 +92,12 @@ def add_files(content: Path, version: str) -> None:
     put(
         content / "usr/share/kvorum/corosync.conf.d/kvorum.conf", (HERE / "corosync-drop-in.conf").read_text()
     )
+    for script, folder in (
+        ("hook", "hooks"),
+        *((each, f"scripts/{each}") for each in ("init-top", "local-block")),
+    ):
+        text = (HERE / "initramfs" / script).read_text()
+        put(content / "usr/share/initramfs-tools" / folder / "kvorum-pci", text, 0o755)
     for unit in ("networking", "lxc", "lxc-net"):
         drop_in = (HERE / f"{unit}-drop-in.conf").read_text()
         put(content / f"usr/lib/systemd/system/{unit}.service.d/kvorum.conf", drop_in)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -611,3 +612,83 @@ def test_each_option_reaches_qemu(node: Node, text: str, expected: str) -> None:
 def test_a_device_that_does_not_fit_the_machine_is_refused(node: Node, text: str, message: str) -> None:
     with pytest.raises(GuestError, match=message):
         arguments(node, text)
+
+
+def run_script(node: Node, name: str) -> None:
+    """Run a script for initramfs-tools on the fake kernel. The node's root stands for the initramfs too."""
+    node.put("usr/share/initramfs-tools/hook-functions", "manual_add_modules() { :; }")
+    node.put("bin/modprobe", "#!/bin/sh").chmod(0o755)
+    node.put("var/lib/kvorum/pci-devices.json", (node.paths.state / "pci-devices.json").read_text())
+    (node.root / "run").mkdir(exist_ok=True)
+    root, script = str(node.root), Path(__file__).parents[3] / "packaging/initramfs" / name
+    environment = {"KVORUM_ROOT": root, "DESTDIR": root, "PATH": f"{root}/bin:{os.defpath}"}
+    subprocess.run(["sh", script], env=environment, check=True, timeout=60)
+
+
+async def boot_with_initramfs(node: Node, options: str = "quiet") -> None:
+    """Boot: the initramfs runs while no function has a driver, and then the drivers load."""
+    run_script(node, "hook")
+    node.reboot()
+    node.put("proc/cmdline", options)
+    for address in (GPU, SOUND, OTHER):
+        (node.folder(address) / "driver").unlink()
+    run_script(node, "init-top")
+    for address in (GPU, SOUND, OTHER):
+        await node.host.sysfs.write(node.root / "sys/bus/pci/drivers_probe", address)
+    node.restart()
+
+
+async def test_a_boot_gives_a_reserved_device_to_vfio_first_and_the_node_can_get_it_back(node: Node) -> None:
+    await reserved(node, GPU)
+    await boot_with_initramfs(node)
+    assert node.drivers() == GPU_TAKEN
+    await node.host.settle()
+    assert node.drivers() == GPU_TAKEN
+    await node.configure(100, "")
+    await node.host.settle()
+    assert node.drivers() == NATIVE and node.host.sysfs.override(GPU) == ""
+
+
+@pytest.mark.parametrize("why", ["other device", "no IOMMU", "option"])
+async def test_a_boot_leaves_a_device_to_the_node(node: Node, why: str) -> None:
+    await reserved(node, OTHER)
+    if why == "other device":
+        node.put(node.folder(OTHER) / "device", "0x0087")
+    elif why == "no IOMMU":
+        (node.folder(OTHER) / "iommu_group").unlink()
+    await boot_with_initramfs(node, "ro kvorum.pci=off" if why == "option" else "ro")
+    assert node.drivers() == NATIVE
+
+
+async def test_a_boot_that_finds_no_root_file_system_takes_the_devices_back(node: Node) -> None:
+    await reserved(node, OTHER)
+    await boot_with_initramfs(node)
+    for _ in range(15):
+        run_script(node, "local-block")
+    assert node.host.sysfs.override(OTHER) == "vfio-pci", "a slow disk gets its time"
+    run_script(node, "local-block")
+    assert node.host.sysfs.override(OTHER) == ""
+    assert (node.root / "sys/bus/pci/drivers_probe").read_text() == f"{OTHER}\n"
+
+
+async def test_the_initramfs_is_rebuilt_once_for_each_change_and_a_failure_is_told(node: Node) -> None:
+    node.put("usr/share/initramfs-tools/hooks/kvorum-pci")
+    node.put("var/lib/dpkg/lock-frontend")
+    calls = node.root / "calls"
+    program = node.put("usr/sbin/update-initramfs", f'#!/bin/sh\necho "$*" >>{calls}')
+    program.chmod(0o755)
+    assert await node.host.update_initramfs() and not calls.exists()
+    await reserved(node, OTHER)
+    for _ in range(2):
+        assert await node.host.update_initramfs()
+        node.restart()
+    assert calls.read_text() == "-u -k all\n"
+
+    program.write_text("#!/bin/sh\necho No space left >&2\nexit 1\n")
+    await node.configure(100, "")
+    await node.host.settle()
+    assert not await node.host.update_initramfs() and node.host.initramfs.error == "No space left"
+    program.write_text("#!/bin/sh\n")
+    assert not await node.host.update_initramfs(), "a build takes long, so the next try waits"
+    node.restart()
+    assert await node.host.update_initramfs() and not node.host.initramfs.error

@@ -21,6 +21,15 @@ DEVICE_NOT_RETURNED = ProblemType(
     view=View(guest="hardware", node="devices"),
     manual="passthrough.md",
 )
+PCI_BOOT_OUTDATED = ProblemType(
+    "pci-boot-outdated",
+    Severity.WARNING,
+    values="node reason",
+    message="The initramfs of node {node} has an outdated list of its VMs' PCI devices: {reason}.",
+    remedy="Run 'update-initramfs -u -k all' there, and mend its error. Kvorum tries again every hour.",
+    view=View(node="devices"),
+    manual="passthrough.md",
+)
 MAPPING_UNUSABLE = ProblemType(
     "mapping-unusable",
     Severity.WARNING,
@@ -58,6 +67,8 @@ async def find(manager: GuestManager) -> list[Problem]:
         for mapping, state in (await host.offered()).items()
         for obstacle in state.obstacles
     ]
+    if reason := host.initramfs.error:
+        problems.append(PCI_BOOT_OUTDATED.at(Object.node(node), node=node, reason=reason))
     for guest in manager.all_qemus():
         problems += [
             _missing(guest.vmid, key, guest.lacks[key]) for key in guest.config.usbs if key in guest.lacks

@@ -29,6 +29,7 @@ from kvorum.store import Store
 from kvorum.vm.passthrough import mappings, usb
 from kvorum.vm.passthrough.claims import Binding, Claim, Claims
 from kvorum.vm.passthrough.host_use import HostUse, VolumeGroups, obtainable_mib
+from kvorum.vm.passthrough.initramfs import Initramfs
 from kvorum.vm.passthrough.mappings import Entry, Kind, ResourceMapping
 from kvorum.vm.passthrough.model import Directory, no_entry
 from kvorum.vm.passthrough.pci import PciView
@@ -77,6 +78,7 @@ class HostDevices:
         self._configs = configs
         self._claims = Claims(paths.run / "pci")
         self._reservations = Reservations(paths.state / "pci-devices.json", self.sysfs)
+        self.initramfs = Initramfs(root, paths.state / "pci-initramfs")
         self._mutex = asyncio.Lock()
         self._holders: set[int] = set()
         """The guests that have taken devices from this daemon. Their QEMU may not exist yet."""
@@ -155,6 +157,7 @@ class HostDevices:
         """
         entries = self.pci_entries(setting)
         async with self._mutex:
+            await self._reservations.adopt()
             await self._release_abandoned()
             await self._return_unnamed()  # the setting may need the device's own driver now
             if vmid in self.stuck:
@@ -252,7 +255,8 @@ class HostDevices:
                 await clock.sleep(SETTLE_S)
                 await self.settle()
             else:
-                return None
+                return None if await self.update_initramfs() else RETRY_S
+            await self.update_initramfs()
             return RETRY_S
 
         store = self._store
@@ -260,9 +264,14 @@ class HostDevices:
         changes = [files, store.watch_membership, self.changed.watch]
         return Reconciler("return of PCI devices", step, on=changes, pause_s=0.1)
 
+    async def update_initramfs(self) -> bool:
+        """Let the next boot take the reserved devices. Returns whether nothing is left to do."""
+        return await self.initramfs.update(self._reservations.ids())
+
     async def settle(self) -> None:
         """Free the devices of guests that have ended, and bring the drivers in line with the reservations."""
         async with self._mutex:
+            await self._reservations.adopt()
             await self._release_abandoned()
             await self._retake_after_boot()
             await self._return_unnamed()

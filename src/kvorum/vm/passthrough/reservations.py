@@ -19,13 +19,13 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.small_files import value_in
 from kvorum.vm.passthrough.claims import Binding
-from kvorum.vm.passthrough.sysfs import Sysfs
+from kvorum.vm.passthrough.sysfs import VFIO, Sysfs
 
 log = logging.getLogger(__name__)
 
 
 class Reservation(msgspec.Struct, frozen=True):
-    """One reserved function."""
+    """One reserved function. The hook for the initramfs relies on the order of the first two fields."""
 
     vmid: int
     """The guest that has taken it from the node."""
@@ -58,8 +58,19 @@ class Reservations:
         return {address: each for address, each in self._all.items() if each.boot == self._boot}
 
     def of_earlier_boot(self) -> dict[str, Reservation]:
-        """Returns the functions that the node's boot has given back to their drivers."""
+        """Returns the functions that have not gone to vfio-pci again since the node's boot."""
         return {address: each for address, each in self._all.items() if each.boot != self._boot}
+
+    def ids(self) -> dict[str, str]:
+        """Returns ``VENDOR:DEVICE`` of all reserved functions."""
+        return {address: each.ids for address, each in self._all.items()}
+
+    async def adopt(self) -> None:
+        """Count the functions that the initramfs has given to vfio-pci as taken in this boot."""
+        for address, each in self.of_earlier_boot().items():
+            function = self._sysfs.function(address)
+            if function is not None and function.ids == each.ids and self._sysfs.override(address) == VFIO:
+                await self.add(each.vmid, {address: each.former})
 
     async def add(self, vmid: int, former: Mapping[str, Binding]) -> None:
         """Reserve functions. One that is reserved keeps its former driver."""
