@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
+from kvorum.cluster.keys import page_certificate
+from kvorum.cluster.keys.page_certificate import FORMER
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.size import size_problems
 from kvorum.core.background import cancelled_on_exit
@@ -64,6 +66,10 @@ def add_checks(
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
         checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
+        former = partial(page_certificate.find_problems, store)
+        checks.add(
+            "former-certificate", former, on=[store.on_files(f"nodes/{store.node}/{FORMER}.pem"), members]
+        )
         checks.add("cluster-size", partial(size_problems, store), on=[members])
         checks.add(
             "ports", partial(ports.check, store), every_s=20, on=[members, store.on_published(TEST_PORTS)]

@@ -73,7 +73,7 @@ def visit(cluster: Cluster, authority: str, page: str, seconds: float = 0) -> st
 
 
 @pytest.mark.timeout(500)
-def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
+def test_nodes_join_by_token_and_take_the_clusters_certificate_at_once(
     make_lab: Callable[[Plan], Lab],
 ) -> None:
     cluster = create_cluster(make_lab(Plan(4)))
@@ -81,14 +81,9 @@ def test_nodes_join_by_token_and_keep_their_certificate_until_takecert(
     cluster.run_ok("n1", "sh", "-c", "cat > /root/former.pem", input=former)
     cluster.run_ok("n1", "cp", "/etc/pve/pve-root-ca.pem", "/root/cluster.pem")
     secret = token(cluster)
-    with ThreadPoolExecutor(1) as browser:
-        visit_error = browser.submit(visit, cluster, "/root/former.pem", "n2", 8)
-        output = join_by_token(cluster, "n2", secret)
-        assert "successfully added node 'n2' to cluster." in output, output
-        assert visit_error.result() == "", "the old certificate stays trusted during the join"
     assert visit(cluster, "/root/former.pem", "n2") == ""
-    assert "not trusted" in visit(cluster, "/root/cluster.pem", "n2")
-    cluster.run_ok("n1", "pvecm", "takecert", "n2")
+    output = join_by_token(cluster, "n2", secret)
+    assert "successfully added node 'n2' to cluster." in output, output
     assert visit(cluster, "/root/cluster.pem", "n2") == ""
     assert "not trusted" in visit(cluster, "/root/former.pem", "n2")
 

@@ -11,6 +11,7 @@ from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.keys.page_certificate import (
     active_certificate_name,
     delete_former,
+    find_problems,
     keep_page_certificate,
     page_certificate,
 )
@@ -41,11 +42,20 @@ async def test_browsers_go_on_with_the_certificate_that_they_know_until_the_admi
     )
     certificates = Certificates(cluster)
     assert certificates.page() is not certificates.node()
+    assert [problem.code for problem in await find_problems(cluster)] == ["former-certificate"]
     assert await delete_former(cluster, "n2", "root@pam")
+    assert not await find_problems(cluster)
     assert certificates.page() is certificates.node()
     assert (
         not await delete_former(cluster, "n2", "root@pam") and node_fingerprint(cluster, "n2") != fingerprint
     )
+
+
+async def test_a_join_by_command_takes_the_clusters_certificate_at_once(tmp_path: Path) -> None:
+    before, cluster = await standalone_store(tmp_path), MemoryStore("n2")
+    await keep_page_certificate(cluster, page_certificate(before, with_default=False))
+    await ensure_node_files(cluster, Paths.under(tmp_path), addresses=["10.0.0.2"])
+    assert active_certificate_name(cluster, "n2") == "pve-ssl" and not await find_problems(cluster)
 
 
 async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> None:
@@ -54,7 +64,7 @@ async def test_an_admins_own_certificate_stays_the_pages_own(tmp_path: Path) -> 
         file = before.read(f"nodes/n2/pve-ssl.{end}")
         assert file is not None
         await before.write(f"nodes/n2/pveproxy-ssl.{end}", file.data)
-    await keep_page_certificate(cluster, page_certificate(before))
+    await keep_page_certificate(cluster, page_certificate(before, with_default=False))
     assert active_certificate_name(cluster, "n2") == "pveproxy-ssl"
     assert not await delete_former(cluster, "n2", "root@pam"), "Kvorum must not delete this certificate"
 

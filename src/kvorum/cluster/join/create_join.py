@@ -329,14 +329,18 @@ async def join(
     log: Log,
     peer_notes: Mapping[str, str] | None = None,
     renumbering: Renumbering | None = None,
+    *,
+    keeps_former: bool = False,
 ) -> None:
     """Join the cluster. If that fails, undo all steps and raise ``SequenceFailed``.
 
     ``peer`` is the cluster node that admits this node. ``peer_notes`` contains the peer's host, the peer's
     fingerprint, and the secret with which this node can withdraw its join. These values are saved in the
-    join's journal file, so that the daemon can reach the peer again after a restart.
+    join's journal file, so that the daemon can reach the peer again after a restart. ``keeps_former`` keeps
+    the page's default certificate, for a caller whose connection depends on it.
     """
-    notes = {"backup": cluster.host.new_backup(), **(peer_notes or {}), **page_certificate(cluster.store)}
+    notes = {"backup": cluster.host.new_backup(), **(peer_notes or {})}
+    notes |= page_certificate(cluster.store, with_default=keeps_former)
     notes |= storage_secrets(cluster.store) | containers(cluster.store, renumbering or Renumbering())
     notes |= cluster.files.pack(cluster.store)
     if renumbering is not None and renumbering.vmids:

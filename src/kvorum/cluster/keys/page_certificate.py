@@ -1,8 +1,8 @@
 """Keeps the web interface's certificate when a node joins a cluster, so that browsers show no new warning.
 
-A custom certificate keeps its name, ``pveproxy-ssl``. A default certificate is saved as ``former-ssl``, and
-stays in use until the administrator runs ``pvecm takecert`` or ``pvecm keys renew``. The node itself deletes
-``former-ssl`` 30 days before the certificate expires.
+A custom certificate keeps its name, ``pveproxy-ssl``. A join by command drops a default certificate. A join
+through the page saves it as ``former-ssl``, which stays in use until the administrator runs
+``pvecm takecert`` or ``pvecm keys renew``, or until 30 days before it expires.
 
 Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """
@@ -11,11 +11,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
 from kvorum.store import Edit, File, Store, edit_files
 
 OWN = "pveproxy-ssl"
 FORMER = "former-ssl"
 NODE = "pve-ssl"
+
+FORMER_CERTIFICATE = ProblemType(
+    "former-certificate",
+    Severity.NOTICE,
+    values="node",
+    message="Node {node} still shows its certificate from before the join, so programs that trust the "
+    "cluster's CA refuse it.",
+    remedy="Run 'pvecm takecert {node}'. Browsers then ask once whether you trust the new certificate.",
+    page_remedy="Open that node's own page, and switch to the cluster's certificate in the view Cluster.",
+    view=View(datacenter="cluster"),
+    manual="certificates.md",
+)
 
 
 def active_certificate_name(store: Store, node: str) -> str:
@@ -31,11 +44,14 @@ def active_certificate_name(store: Store, node: str) -> str:
     return NODE
 
 
-def page_certificate(store: Store) -> dict[str, str]:
-    """Returns the web interface's certificate and key, as ``notes`` for ``keep_page_certificate``."""
+def page_certificate(store: Store, *, with_default: bool = True) -> dict[str, str]:
+    """Returns the web interface's certificate and key, as ``notes`` for ``keep_page_certificate``.
+
+    Without ``with_default``, only a custom certificate is returned.
+    """
     name = active_certificate_name(store, store.node)
     files = [store.read(f"nodes/{store.node}/{name}.{suffix}") for suffix in ("pem", "key")]
-    if files[0] is None or files[1] is None:
+    if files[0] is None or files[1] is None or not (name == OWN or with_default):
         return {}
     saved_name = OWN if name == OWN else FORMER
     return {"page": saved_name, "page_pem": files[0].text, "page_key": files[1].text}
@@ -57,6 +73,12 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
             edit.write(f"{path}.pem", notes["page_pem"])
 
     await edit_files(store, change, who="kvorum: the page's certificate")
+
+
+async def find_problems(store: Store) -> list[Problem]:
+    """Returns a notice while this node's web interface uses its certificate from before the join."""
+    is_former = active_certificate_name(store, store.node) == FORMER
+    return [FORMER_CERTIFICATE.at(Object.node(store.node), node=store.node)] if is_former else []
 
 
 def former_files(store: Store, node: str) -> list[File]:

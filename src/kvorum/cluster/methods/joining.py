@@ -162,7 +162,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
             for vmid, new in renumbering.vmids.items():
                 noun = GuestType.among(containers, vmid).noun
                 log.line(f"{noun} {vmid} becomes {noun} {new}, because the cluster already has a VM {vmid}")
-            await join(cluster, peer, log.line, peer_notes, renumbering)
+            # A browser could not follow this task if the certificate changed under it.
+            is_remote = not ctx.identity.is_local_root
+            await join(cluster, peer, log.line, peer_notes, renumbering, keeps_former=is_remote)
         await _follow_device(ctx, log)
         cluster_storage_file = ctx.store.read("storage.cfg")
         for message in lost_storage_warnings(
