@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives import serialization
 from memory_store import MemoryStore
 
 from kvorum.access import sessions
+from kvorum.access.authentication import Credentials
 from kvorum.access.directory import client, link, realm
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
@@ -166,6 +167,27 @@ async def test_vanished_users_go_only_if_that_is_asked_for(world: World, server:
     with pytest.raises(KvorumError, match="the directory has no users"):
         await sync(world, remove__vanished="entry")
     assert "anna@corp" in world.authority.config.users
+
+
+async def test_a_sync_disables_a_vanished_user_and_the_tokens_unless_it_finds_nobody(
+    world: World, server: slapd.Slapd
+) -> None:
+    await add(world, server, sync__defaults__options="scope=users", filter="(uid=nobody)")
+    for user in ("anna@corp", "old@corp"):
+        await world.call("POST", "/access/users", userid=user)
+    await world.call("PUT", "/access/acl", path="/vms", roles="PVEVMAdmin", users="old@corp")
+    token: Any = await world.call("POST", "/access/users/old@corp/token/ci", privsep=0)
+    login = Credentials(token=f"old@corp!ci={token['value']}")
+    await sync(world)
+    await world.call("PUT", "/access/domains/corp", delete="filter")
+    await sync(world, dry__run=1)
+    await sync(world, scope="groups")
+    assert world.authentication.identify(login, modifies=False).token == "ci"
+    assert any("disabled user 'old@corp'" in line for line in await sync(world))
+    users = world.authority.config.users
+    assert users["anna@corp"].enable and not users["old@corp"].enable and world.authority.config.grants
+    with pytest.raises(AuthenticationError):
+        world.authentication.identify(login, modifies=False)
 
 
 async def test_a_sync_ends_the_sessions_of_the_users_that_it_removes(

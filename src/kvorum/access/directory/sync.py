@@ -64,7 +64,8 @@ def synchronize(
 ) -> None:
     """Update ``draft`` to match ``entries``, the users and groups of the directory.
 
-    ``log`` is called with a log line for each change.
+    ``log`` is called with a log line for each change. A user who has vanished is disabled, unless the search
+    found nobody. No sync enables that user again, because an administrator may have disabled the user too.
 
     If the search found no users or no groups at all, the base DN or the filter is probably wrong. With
     ``remove-vanished``, such a sync would delete all of the realm's users or groups, or their permissions. So
@@ -123,8 +124,14 @@ def _sync_users(
         if "entry" in options.vanished:
             forget_user(draft, name)
             log(f"removed user '{name}'")
-        elif "acl" in options.vanished:
+            continue
+        if "acl" in options.vanished:
             draft.users = _without_rights(draft.users, name, log)
+        if directory_users and (user := draft.users.users[name]).enable:  # this also ends the user's tokens
+            draft.users = replace(draft.users, users={**draft.users.users, name: replace(user, enable=False)})
+            log(f"disabled user '{name}', who is no longer in the directory")
+    if existing and not directory_users:
+        log("the directory has no users that match these settings, so none is disabled")
 
 
 def _sync_groups(
