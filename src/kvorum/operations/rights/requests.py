@@ -14,7 +14,7 @@ from kvorum.guests.config.document import RawLine
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.interface import AllOf, AnyOf, Context, Privilege
-from kvorum.operations.rights import containers, settings, volumes
+from kvorum.operations.rights import containers, settings, tags, volumes
 
 MAY_CLONE = AllOf((
     Privilege("/vms/{vmid}", "VM.Clone"),
@@ -72,6 +72,9 @@ def check_rights(ctx: Context, request: Request) -> None:
     may use as a disk.
     """
     CHECKS[request.kind](ctx, request)
+    if "tags" in request.chosen or "tags" in request.removed:
+        before = request.config.text("tags") if request.config is not None else ""
+        tags.check_change(ctx, before, request.chosen.get("tags", ""))
     for storage in sorted({*request.storages}):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
 
