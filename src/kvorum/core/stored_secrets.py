@@ -10,6 +10,9 @@ from collections.abc import Collection, Mapping
 
 from kvorum.core.errors import ParameterError
 
+MASK = "**********"
+"""Stands for a secret in an answer. A client that sends it back keeps the stored value."""
+
 
 def require_again(
     before: Mapping[str, object], after: Mapping[str, object], kept: Collection[str], *, by_root: bool

@@ -75,6 +75,16 @@ async def test_interfaces_are_shown_with_their_unknown_options(ctx: Context) -> 
     assert page.extra == {}
 
 
+async def test_keys_and_commands_are_shown_only_to_those_who_may_change_them(file: Path) -> None:
+    text = "iface wlan0 inet dhcp\n\twpa-psk hidden\n\tpost-up login hidden\n\twpa-ssid home\n"
+    auditor = context(file.parents[1], "/nodes/n1 Sys.Audit")
+    file.write_text(text)
+    file.with_name("interfaces.new").write_text(text.replace("hidden", "hidden2"))
+    rows, page = await listing(auditor)
+    shown = repr((rows, page.extra, await network.read(auditor, InterfacePath(node="n1", iface="wlan0"))))
+    assert "hidden" not in shown and "wpa-psk" in page.extra["changes"] and "wpa-ssid home" in shown
+
+
 async def test_a_new_bridge_waits_and_the_difference_is_shown(ctx: Context, file: Path) -> None:
     await network.create(
         ctx,

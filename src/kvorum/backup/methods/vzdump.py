@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -52,15 +51,15 @@ from kvorum.interface import (
 )
 from kvorum.interface.decode import Decoder
 from kvorum.keep.backups import BY_HAND
+from kvorum.operations.secret_settings import masked_file
 from kvorum.storage import Storages, rights
+from kvorum.storage.prune import parse_backup_name
 from kvorum.store import Store, restore_marker
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.log_file import one_line
-from kvorum.vm.cloudinit.settings import MASK
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
-_PASSWORD = re.compile(r"^([ \t]*cipassword[ \t]*:[ \t]*).*", re.MULTILINE)
 _UNPRUNED = "this run prunes nothing on storage '{}', because that needs Datastore.Allocate there"
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 _ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings", "job-id")
@@ -242,16 +241,16 @@ async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
         commands=(Command("pvesm extractconfig", "volume", output="text"),))  # fmt: skip
 async def extract_config(ctx: Context, p: ExtractParameters) -> str:
     """Get the guest's configuration that is saved in a backup, as text.
-    ``cipassword`` is masked, except for root.
+    Secrets are masked, unless you may change them in that guest.
     """
     archive = await find_archive(ctx, p.volume)
     if isinstance(archive, str) and backups.is_tar(archive):
-        return plain_text.readable((await backups.read_saved(Path(archive))).config)
-    content = await client.inspect_backup(archive)
-    if backups.CONFIG in content.configs:
-        return content.configs[backups.CONFIG]
-    text = content.configs.get(CONFIG, "")
-    return text if ctx.identity.is_root else _PASSWORD.sub(rf"\g<1>{MASK}", text)
+        text = plain_text.readable((await backups.read_saved(Path(archive))).config)
+    else:
+        configs = (await client.inspect_backup(archive)).configs
+        text = configs.get(backups.CONFIG, configs.get(CONFIG, ""))
+    name = parse_backup_name(p.volume)
+    return masked_file(ctx, name[1] if name else None, text)
 
 
 async def merged_options(ctx: Context, requested: Mapping[str, object]) -> dict[str, object]:

@@ -83,7 +83,8 @@ def blamed_in(config: ContainerConfig, reason: str) -> GuestConfigError | None:
     for line in sorted(config.raw, key=lambda line: -len(line.value)):
         key, value = _RENAMED.get(line.key, line.key), line.unquoted
         if "Failed to parse" in reason and f'"{key} = {value}' in reason:
-            return _refusal(config, line, f"can't have the value '{value}'; correct the line, or remove it")
+            shown = "this value" if key == "lxc.environment" else f"the value '{value}'"
+            return _refusal(config, line, f"can't have {shown}; correct the line, or remove it")
         source = "".join(value.split()[:1])
         failure = re.search(rf'([^;]*) - Failed to mount "{re.escape(source)}"', reason)
         if key == "lxc.mount.entry" and failure:

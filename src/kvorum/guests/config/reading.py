@@ -28,6 +28,11 @@ from kvorum.guests.config.schema import Schema
 
 _SAFE_FALLBACKS = {"protection": "1", "template": "1"}
 _CARD = re.compile(r"net\d+")
+_SECRET_KEYS = ("args", "cipassword", "entrypoint")
+_SECRET_PART = re.compile(
+    r"^(\s*+(?:(?i:args|cipassword|entrypoint|env|lxc\.environment)\b|[A-Z][A-Z0-9_]*+=)).+", re.DOTALL
+)
+"""Matches a mistyped line that may have a secret. Whoever may audit the guest sees its faults."""
 _WORD = re.compile(r"[A-Za-z][\w-]*")
 
 
@@ -85,7 +90,9 @@ def read(schema: Schema, document: Document, section: str = "") -> Reading:
                 raise ValueError(f"unknown setting '{key}'")  # the search for similar names is slow
             value = schema.normalize(key, setting.value)
         except ValueError as error:
-            faults.append(Fault(key, document.location(setting.line), str(error), schema.is_essential(key)))
+            is_secret = key in _SECRET_KEYS and schema.knows(key)
+            cause = f"key '{key}': the value is not one line of text" if is_secret else str(error)
+            faults.append(Fault(key, document.location(setting.line), cause, schema.is_essential(key)))
             value = _fallback_value(schema, key, setting.value)
         if value:
             settings[key] = value
@@ -126,7 +133,8 @@ def _line_faults(schema: Schema, document: Document, section: str) -> Iterator[F
             if number in raw:
                 continue
             word = _WORD.match(line)
-            cause = f"'{plain_text.visible(line)}' is not a setting; write 'key: value' or '[section]'"
+            shown = _SECRET_PART.sub(r"\1…", line)
+            cause = f"'{plain_text.visible(shown)}' is not a setting; write 'key: value' or '[section]'"
             yield Fault(
                 "", document.location(number), cause, word is not None and schema.is_essential(word[0])
             )

@@ -28,7 +28,8 @@ def parse(text: str) -> dict[str, str]:
     variables = {}
     for part in filter(None, (_SEPARATOR if is_dotted(text) else _PLAIN_SEPARATOR).split(text)):
         if not (match := _VARIABLE.fullmatch(part)):
-            raise ValueError(f"'{part}' is not NAME=VALUE on one line")
+            name, equals, _ = part.partition("=")  # auditors see this message, so it has no value
+            raise ValueError(f"'{name}{equals and '=…'}' is not NAME=VALUE on one line")
         variables[match[1]] = match[2]
     return variables
 

@@ -19,6 +19,7 @@ from kvorum.cluster.fencing import Fencing
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.host_files import HostFiles
+from kvorum.core.stored_secrets import MASK
 from kvorum.core.task_lines import result
 from kvorum.corosync.configuration import Configuration
 from kvorum.interface import (
@@ -358,6 +359,26 @@ InterfaceRow = Annotated[
 """
 
 
+_SECRET_OPTION = re.compile(
+    r"^([-+ \t]*+(?:(?:pre-|post-)?(?:up|down)|[\w-]*(?:key|pass|psk|secret)[\w-]*+))[ \t].*", re.MULTILINE
+)
+"""Matches a line of /etc/network/interfaces, or of its diff, that has a key or a command."""
+
+
+def _masked(ctx: Context, lines: str) -> str:
+    may_change = ctx.allowed(f"/nodes/{ctx.store.node}", "Sys.Modify")
+    return lines if may_change else _SECRET_OPTION.sub(rf"\1 {MASK}", lines)
+
+
+def _masked_row(ctx: Context, row: InterfaceRow) -> InterfaceRow:
+    options = {key: row.get(key) for key in ("options", "options6")}
+    return row | {
+        key: [_masked(ctx, line) for line in lines]
+        for key, lines in options.items()
+        if isinstance(lines, list)
+    }
+
+
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def index(ctx: Context, p: NetworkFilter) -> Annotated[Page[InterfaceRow], Beside(changes=str)]:
     """List a node's network interfaces, with the pending changes included.
@@ -365,11 +386,13 @@ async def index(ctx: Context, p: NetworkFilter) -> Annotated[Page[InterfaceRow],
     If changes are pending, the field 'changes' shows them as a diff.
     """
     files = ctx.service(HostFiles)
-    rows = [row for row in await _rows(ctx) if network.matches_type(row, p.type)]
+    rows = [_masked_row(ctx, row) for row in await _rows(ctx) if network.matches_type(row, p.type)]
     if p.type in ("vnet", "any_bridge", "include_sdn") and ctx.store.names("sdn"):
         rows += _vnet_rows(ctx)
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
-    extra_fields = {} if pending is None else {"changes": network_config.difference(current, pending)}
+    extra_fields = (
+        {} if pending is None else {"changes": _masked(ctx, network_config.difference(current, pending))}
+    )
     return Page(rows, len(rows), extra_fields)
 
 
@@ -391,7 +414,7 @@ async def read(ctx: Context, p: InterfacePath) -> InterfaceRow:
     """Get the settings and the state of a network interface, with pending changes included."""
     for row in await _rows(ctx):
         if row["iface"] == p.iface:
-            return row
+            return _masked_row(ctx, row)
     raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}': it does not exist"})
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.stored_secrets import require_again
+from kvorum.core.stored_secrets import MASK, require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.notifications import presets, webhook
@@ -29,6 +29,7 @@ from kvorum.notifications.methods.models import (
     check_required,
     each,
     find,
+    may_connect,
     row,
     settings,
     with_digest,
@@ -58,6 +59,7 @@ Encoded = Annotated[Line, AfterValidator(lambda text: (webhook.decoded(text) and
 Port = Annotated[int, Field(ge=1, le=65535)]
 Mode = Literal["insecure", "starttls", "tls"]
 Verb = Literal["post", "put", "get"]
+_MASKS = {"url": f"https://{MASK}", "server": f"https://{MASK}", "body": webhook.encoded(MASK)}
 _SERVER = "The name or address of the mail server, such as mail.example.com."
 
 
@@ -142,7 +144,8 @@ class WebhookSettings(Common):
     header: Pairs | None = Field(
         None,
         description=(
-            "The request's HTTP headers, each as name=NAME,value=BASE64. A value may contain templates."
+            "The request's HTTP headers, each as name=NAME,value=BASE64. A value may contain templates. A "
+            "name without a value keeps its existing value."
         ),
     )
     body: Encoded | None = Field(
@@ -198,13 +201,13 @@ def _declare(kind: _Kind) -> None:
 
     async def list_targets(ctx: Context, p: NoParameters) -> list[Row]:
         targets = configuration(ctx.store).targets.values()
-        return [{**shown(entry), "origin": entry.origin} for entry in targets if entry.type == kind.name]
+        return [{**shown(ctx, entry), "origin": entry.origin} for entry in targets if entry.type == kind.name]
 
     async def read(ctx: Context, p: Named) -> Row:
-        return with_digest(ctx, shown(find(configuration(ctx.store).targets, p.name, kind.name)))
+        return with_digest(ctx, shown(ctx, find(configuration(ctx.store).targets, p.name, kind.name)))
 
     async def create(ctx: Context, p: Any) -> None:
-        values, _ = settings(p)
+        values = _unmasked(settings(p)[0], None)
         secrets = _pop_secrets(kind.name, values, None)
         _require_recipient(kind.name, values)
         warnings = _check_templates(values, secrets or ())
@@ -218,6 +221,7 @@ def _declare(kind: _Kind) -> None:
             values, deleted = settings(p)
             check_required(kind.required, deleted)
             target = find(config.targets, p.name, kind.name)
+            values = _unmasked(values, target)
             if target.get(presets.OPTION) and (unused := sorted(values.keys() & {"body", "header"})):
                 raise ParameterError(
                     dict.fromkeys(unused, "has no effect, because a preset writes the requests")
@@ -271,14 +275,32 @@ def _declare(kind: _Kind) -> None:
         method(verb, route, permission=permission, protected=True)(typed_handler)
 
 
-def shown(target: Entry) -> Row:
+def shown(ctx: Context, target: Entry) -> Row:
     """Returns a target as the API shows it.
 
-    The values of secrets are left out. For a webhook, the names of its secrets are listed.
+    The values of secrets are left out. For a webhook, the names of its secrets are listed. People also write
+    tokens into a URL, a header or the body, so only those who may change the target get these.
     """
     result = row(target)
     if target.type == "webhook" and target.secrets():
         result["secret"] = webhook.names(target.secrets())
+    if target.type in ("gotify", "webhook") and not may_connect(ctx):
+        result |= {key: mask for key, mask in _MASKS.items() if key in result}
+        if "header" in result:
+            result["header"] = webhook.names(target.all("header"))
+    return result
+
+
+def _unmasked(values: Mapping[str, Any], target: Entry | None) -> dict[str, Any]:
+    """Returns new settings with the target's stored values in place of what ``shown`` has hidden."""
+    result = dict(values)
+    for key in (key for key, mask in _MASKS.items() if values.get(key) == mask):
+        if target is None or not target.get(key):
+            raise ParameterError({key: "is a mask that stands for no stored value; give the value"})
+        result[key] = target.get(key)
+    if "header" in values and target is not None:
+        stored = dict(zip(webhook.names(target.all("header")), target.all("header"), strict=True))
+        result["header"] = tuple(stored.get(text, text) for text in values["header"])
     return result
 
 

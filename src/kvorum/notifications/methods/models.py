@@ -37,6 +37,12 @@ CONNECT = AllOf(
 """
 
 
+def may_connect(ctx: Context) -> bool:
+    """Returns whether the caller has the permission ``CONNECT``."""
+    is_admin = ctx.allowed("/", "Sys.Audit") and ctx.allowed("/", "Sys.Modify")
+    return ctx.allowed(_ACL_PATH, "Mapping.Modify") and (is_admin or ctx.allowed("/", "Sys.AccessNetwork"))
+
+
 def _one_line(text: str) -> str:
     if any(ord(character) < 32 for character in text) or plain_text.stripped(text) != text:
         raise ValueError("must be a single line without spaces at the start or end")

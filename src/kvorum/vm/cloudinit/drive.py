@@ -18,6 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.resolver import Resolver
+from kvorum.core.stored_secrets import MASK
 from kvorum.guests import windows_passwords
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit
@@ -42,7 +43,6 @@ from kvorum.vm.cloudinit import documents, instance, notices
 from kvorum.vm.cloudinit.disc import VOLUME_BYTES, Disc, disc, read_disc
 from kvorum.vm.cloudinit.password import without_plain_passwords
 from kvorum.vm.cloudinit.settings import (
-    MASK,
     SECTION,
     Cloud,
     affects_drive,

@@ -21,7 +21,6 @@ The numbered settings ``ipconfigN`` and ``netN`` affect it too, but are listed i
 FAMILIES = ("ipconfig", "net")
 SECTION = "special:cloudinit"
 """The section of a guest's configuration that records which settings are on the cloud-init drive."""
-MASK = "**********"
 """The placeholder that is shown instead of a password."""
 
 

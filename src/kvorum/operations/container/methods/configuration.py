@@ -58,6 +58,7 @@ from kvorum.operations.parameters import (
 )
 from kvorum.operations.restoring import ARCHIVE_NODE, RestoreOptions
 from kvorum.operations.rights import Request, check_may_create, check_rights, check_target
+from kvorum.operations.secret_settings import unmasked
 from kvorum.operations.volumes.unfinished import Unfinished
 
 _BASE = "/nodes/{node}/lxc/{vmid}"
@@ -173,7 +174,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     storage = p.storage or _DEFAULT_STORAGE
     if re.fullmatch(r"[0-9.]+(,.*)?", size := getattr(p, ROOT) or ""):  # only the size is given
         p = p.model_copy(update={ROOT: f"{storage}:{size}"})
-    given = with_macs(_settings(p, _CREATE_OWN), mac_prefix(ctx))
+    given = with_macs(unmasked(_settings(p, _CREATE_OWN), {}), mac_prefix(ctx))
     password, keys = p.password or "", p.ssh_public_keys or ""
     inside.check_credentials(password, keys)
     if p.restore:
@@ -219,6 +220,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     applied = config.applied()
     settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), applied.cards)
     settings = with_host_managed(settings, applied)
+    settings = unmasked(settings, config.with_raw_variables_in_env().applied().settings)
     delete, revert = frozenset(words(p.delete)) | emptied(p, _CONFIG_OWN, SCHEMA), frozenset(words(p.revert))
     if raw := sorted(key for key in delete if key.split(".")[0] == "lxc"):
         raise ParameterError({"delete": f"'{raw[0]}' is a raw line; edit /etc/pve/lxc/{p.vmid}.conf as root"})

@@ -11,6 +11,7 @@ from kvorum.guests.config import pending
 from kvorum.guests.registry import Registry
 from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, Where, method
 from kvorum.operations.parameters import ContainerPath
+from kvorum.operations.secret_settings import View
 
 _BASE = "/nodes/{node}/lxc/{vmid}"
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
@@ -45,7 +46,10 @@ ContainerConfigRow = Annotated[
 @method("GET", f"{_BASE}/config", permission=_AUDIT, where=Where.NODE,
         commands=(Command("pct config", "vmid", output="qm_config"),))  # fmt: skip
 async def read(ctx: Context, p: ReadParameters) -> ContainerConfigRow:
-    """Get a container's settings, its raw ``lxc.*`` lines, and the digest of its configuration."""
+    """Get a container's settings, its raw ``lxc.*`` lines, and the digest of its configuration.
+
+    The values of variables and the arguments of programs are masked, unless you may change them.
+    """
     registry = Registry(ctx.store)
     config = registry.container_config(p.vmid)
     if p.snapshot:
@@ -53,13 +57,14 @@ async def read(ctx: Context, p: ReadParameters) -> ContainerConfigRow:
     else:
         shown = config.with_raw_variables_in_env()
         settings, raw = shown.settings if p.current else shown.applied().settings, config.raw
+    view = View.of(ctx, config)
     extras = {
         "description": config.document.section_description(p.snapshot or ""),
         "kvorum-trouble": config.fault_summary,
-        "lxc": [[line.key, line.value] for line in raw],
+        "lxc": view.raw(raw),
     }
     return {
-        **{key: config.schema.shown(key, value) for key, value in settings.items()},
+        **{key: config.schema.shown(key, value) for key, value in view.settings(settings).items()},
         **{key: value for key, value in extras.items() if value},
         "digest": registry.file(p.vmid).digest,
     }
@@ -71,7 +76,8 @@ async def read_pending(ctx: Context, p: ContainerPath) -> list[pending.Row]:
     """List a container's settings, each with the value in effect and any pending change."""
     config = Registry(ctx.store).container_config(p.vmid).with_raw_variables_in_env()
     notes = {"description": config.document.description} if config.document.description else {}
-    return pending.rows(config.schema, {**config.settings, **notes}, config.pending)
+    view = View.of(ctx, config)
+    return pending.rows(config.schema, view.settings(config.settings) | notes, view.pending(config.pending))
 
 
 @method("GET", _BASE, permission=LoggedIn())

@@ -9,6 +9,7 @@ from kvorum.guests.config import reading
 from kvorum.guests.registry import Registry
 from kvorum.interface import Boolean, Command, Context, LoggedIn, Privilege, Where, Work, method
 from kvorum.operations.parameters import ContainerPath
+from kvorum.operations.secret_settings import View
 from kvorum.operations.snapshots import requests
 from kvorum.operations.snapshots.snapshots import Snapshots
 
@@ -86,10 +87,11 @@ async def read(ctx: Context, p: SnapshotPath) -> dict[str, object]:
     """Get the settings and the notes that are saved in a snapshot."""
     config = Registry(ctx.store).container_config(p.vmid)
     snapshot = tree.snapshot(config, p.snapname)
-    settings = reading.read(config.schema, config.document, snapshot.name).settings
+    view = View.of(ctx, config)
+    settings = view.settings(reading.read(config.schema, config.document, snapshot.name).settings)
     shown: dict[str, object] = {key: config.schema.shown(key, value) for key, value in settings.items()}
     if raw := config.document.raw_lines(snapshot.name):
-        shown["lxc"] = [[line.key, line.value] for line in raw]
+        shown["lxc"] = view.raw(raw)
     return shown | ({"description": snapshot.description} if snapshot.description else {})
 
 

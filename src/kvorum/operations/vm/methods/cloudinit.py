@@ -8,6 +8,7 @@ from pydantic import Field
 
 from kvorum.guests.config.pending import Row
 from kvorum.guests.registry import Registry
+from kvorum.guests.vm_config import cloud
 from kvorum.interface import Command, Context, Privilege, Where, method
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import VmPath
@@ -43,7 +44,9 @@ async def dump(ctx: Context, p: DumpParameters) -> str:
     """Get one of the cloud-init files that are generated from a VM's settings.
 
     The password and its hash are masked. If ``cicustom`` names a custom file for the requested ``type``, you
-    get that file instead.
+    get that file instead. It may hold secrets, so it needs Datastore.Allocate on its storage.
     """
     config = ctx.service(GuestManager).registry.vm_config(p.vmid)
+    if snippet := cloud.custom(config.text("cicustom")).get(p.type):
+        ctx.require(f"/storage/{snippet.storage}", "Datastore.Allocate")
     return (await CloudInit(ctx.service(Storages), ctx.store).shown(config))[p.type]

@@ -9,6 +9,7 @@ from pydantic import Field
 from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.core.stored_secrets import MASK
 from kvorum.guests.claims import check_luns
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, pending_notices, reverted
@@ -58,7 +59,6 @@ from kvorum.qemu.arguments import Link
 from kvorum.qemu.disks import Drive
 from kvorum.storage import Storages
 from kvorum.vm.cloudinit import given_passwords
-from kvorum.vm.cloudinit.settings import MASK
 from kvorum.vm.machine import machine_versions
 from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
 from kvorum.vm.machine.devices import Extras, devices_of
@@ -269,8 +269,9 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
     given = settings_of(p, CONFIG_OWN)
     settings = with_generated_values(p.vmid, given, mac_prefix(ctx))
-    if getattr(p, "cipassword", None) == MASK:  # the client has sent back what it has read
-        del settings["cipassword"]
+    for key in ("args", "cipassword"):
+        if getattr(p, key, None) == MASK:  # the client has sent back what it has read
+            del settings[key]
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
     manager = ctx.service(GuestManager)
     config = manager.registry.vm_config(p.vmid)

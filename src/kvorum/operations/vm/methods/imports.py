@@ -13,6 +13,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.stored_secrets import MASK
 from kvorum.guests.claims import check_luns
 from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -51,7 +52,6 @@ from kvorum.storage import Storages
 from kvorum.storage.imports.vmware import plan, sources
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.vm.cloudinit import given_passwords
-from kvorum.vm.cloudinit.settings import MASK
 
 _SOURCE = "A VM of an esxi storage, or a VMX file such as nas:import/web/web.vmx. Root may give a path."
 
@@ -222,7 +222,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
             log.warn(text)
         drives = {t.key: _drive(t, source, _formats(p).get(t.storage, p.format)) for t in targets}
         for key, value in sorted((settings | drives).items()):
-            log.line(f"{key}: {MASK if key == 'cipassword' else value}")
+            log.line(f"{key}: {MASK if key in ('args', 'cipassword') else value}")
         for key, card in new.cards.items():
             log.line(f"{key} is in VMware's network '{card.network}'")
 

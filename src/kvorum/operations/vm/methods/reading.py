@@ -21,7 +21,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.operations.parameters import VmPath
-from kvorum.vm.cloudinit.settings import MASK
+from kvorum.operations.secret_settings import View
 
 BASE = "/nodes/{node}/qemu/{vmid}"
 
@@ -49,7 +49,7 @@ ConfigRow = Annotated[
 @method("GET", f"{BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
 async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
-    """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
+    """Get a VM's settings and the digest of its configuration. Secrets are masked."""
     registry = Registry(ctx.store)
     file = registry.file(p.vmid)
     config = registry.vm_config(p.vmid)
@@ -60,6 +60,7 @@ async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
         description = config.document.description
         settings = config.settings if p.current else config.applied().settings
     faults = {"kvorum-trouble": config.fault_summary} if config.fault_summary else {}
+    settings = View.of(ctx, config).settings(settings)
     return {**shown_settings(settings, _as_written(description)), **faults, "digest": file.digest}
 
 
@@ -70,12 +71,8 @@ async def read_pending(ctx: Context, p: VmPath) -> list[pending.Row]:
     config = Registry(ctx.store).vm_config(p.vmid)
     description = _as_written(config.document.description)
     notes = {"description": description} if description else {}
-    rows = pending.rows(config.schema, {**config.settings, **notes}, config.pending)
-    for row in rows:
-        for name in ("value", "pending"):
-            if row["key"] == "cipassword" and name in row:
-                row[name] = MASK
-    return rows
+    view = View.of(ctx, config)
+    return pending.rows(config.schema, view.settings(config.settings) | notes, view.pending(config.pending))
 
 
 def _as_written(description: str) -> str:
@@ -90,7 +87,6 @@ def snapshot_config(config: VmConfig, snapshot: str) -> VmConfig:
 
 
 def shown_settings(settings: Mapping[str, str], description: str) -> dict[str, object]:
-    """Returns the settings and the description, converted to the API's types. Masks ``cipassword``."""
+    """Returns the settings and the description, converted to the API's types."""
     values = {key: options.SCHEMA.shown(key, value) for key, value in settings.items()}
-    secret = {"cipassword": MASK} if "cipassword" in settings else {}
-    return {**values, **secret, **({"description": description} if description else {})}
+    return {**values, **({"description": description} if description else {})}

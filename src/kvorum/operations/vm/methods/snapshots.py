@@ -18,6 +18,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.operations.parameters import VmPath
+from kvorum.operations.secret_settings import View
 from kvorum.operations.snapshots import requests
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.vm.methods.reading import shown_settings
@@ -110,9 +111,8 @@ async def read(ctx: Context, p: SnapshotPath) -> dict[str, object]:
     """Get the settings and the notes that are saved in a snapshot."""
     config = Registry(ctx.store).vm_config(p.vmid)
     snapshot = tree.snapshot(config, p.snapname)
-    return shown_settings(
-        reading.read(config.schema, config.document, snapshot.name).settings, snapshot.description
-    )
+    settings = reading.read(config.schema, config.document, snapshot.name).settings
+    return shown_settings(View.of(ctx, config).settings(settings), snapshot.description)
 
 
 @method(
