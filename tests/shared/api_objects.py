@@ -376,7 +376,7 @@ SINGLE = (
             "tag-style": ("case-sensitive=1,shape=full", "shape=none"),
             "u2f": ("appid=a", "appid=b"),
             "user-tag-access": ("user-allow=list,user-allow-list=a;b", "user-allow=free"),
-            "webauthn": ("id=example.org,allow-subdomains=0", "id=example.com"),
+            "webauthn": ("id=example.org,allow-subdomains=0", "id=example.com,allow-subdomains=1"),
             "registered-tags": ("a;b", "c"),
             "bwlimit": ("default=100000", "move=100000"),
             "description": ("one\ntwo", "three"),

@@ -78,6 +78,11 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
 Each format is a pair. The first item is the default key, which applies to a value without ``key=``. The
 second item maps each key to its allowed values.
 """
+MERGED = frozenset({"ha", "replication", "webauthn"})
+"""The options in which a change keeps the properties that it does not name.
+
+A change replaces the others, because Terraform removes one of their properties by leaving it out.
+"""
 _CHOICES = {
     "console": "applet|vv|html5|xtermjs",
     "fencing": "watchdog|hardware|both",
@@ -115,13 +120,35 @@ def check(key: str, text: str) -> str:
             )
     else:
         default, keys = _FORMATS[key]
-        for name, value in property_string.parse(text, default).items():
+        properties = property_string.parse(text, default)
+        for name in (*properties, *(_emptied(text) if key in MERGED else ())):
             if name not in keys:
                 raise ValueError(f"'{name}' is not a property of {key}; known: {', '.join(keys)}")
-            _check_value(f"{key}: {name}", value, keys[name])
+            if name in properties:
+                _check_value(f"{key}: {name}", properties[name], keys[name])
         if key == "next-id":
             next_id_range(text)
     return text
+
+
+def merged(key: str, stored: str, given: str) -> str:
+    """Returns an option in ``MERGED`` after a change. An empty value removes its property.
+
+    Stored text that can't be parsed is replaced, and so is an unknown property, which no change could name.
+    """
+    default, keys = _FORMATS[key]
+    try:
+        before = property_string.parse(stored, default)
+    except ValueError:
+        before = {}
+    emptied = _emptied(given) if given else keys
+    kept = {name: value for name, value in before.items() if name in keys and name not in emptied}
+    return property_string.render(kept | property_string.parse(given, default))
+
+
+def _emptied(text: str) -> list[str]:
+    pairs = (part.partition("=") for part in text.split(","))
+    return [name.strip() for name, equals, value in pairs if equals and not value.strip()]
 
 
 def value_pattern(key: str) -> str:
@@ -131,7 +158,8 @@ def value_pattern(key: str) -> str:
     if key == "mac_prefix":
         return _MAC_PREFIX.pattern
     default, keys = _FORMATS[key]
-    parts = [f"{name}=(?:{_TYPE_PATTERNS.get(allowed, allowed)})" for name, allowed in keys.items()]
+    optional = "?" if key in MERGED else ""
+    parts = [f"{name}=(?:{_TYPE_PATTERNS.get(allowed, allowed)}){optional}" for name, allowed in keys.items()]
     if default is not None:
         parts.append(keys[default])
     part = "|".join(parts)

@@ -219,3 +219,26 @@ async def test_the_allowed_tags_are_a_list_that_can_be_sent_back() -> None:
 def test_a_refusal_leaves_the_option_s_name_to_the_answer() -> None:
     with pytest.raises(ValueError, match="error, '1' is not one of"):
         Options.model_validate({"console": "1"})
+
+
+async def test_a_change_of_one_property_keeps_the_others() -> None:
+    ctx = context()
+    await ctx.store.write(
+        "datacenter.cfg", "ha: max_replica_age=60\nreplication: secure,network=192.0.2.0/24\n"
+    )
+
+    async def after(**changes: str) -> object:
+        await datacenter.set_options(ctx, Options.model_validate(changes))
+        return (await datacenter.read_options(ctx, NoParameters())).get(next(iter(changes)))
+
+    assert await after(ha="timing=patient") == {"max_replica_age": "60", "timing": "patient"}
+    assert await after(ha="timing=,shutdown_policy=freeze") == {
+        "max_replica_age": "60",
+        "shutdown_policy": "freeze",
+    }
+    assert await after(ha="max_replica_age=,shutdown_policy=") is None
+    assert await after(replication="insecure") == {"type": "insecure", "network": "192.0.2.0/24"}
+    await after(migration="secure,network=192.0.2.0/24")
+    assert await after(migration="type=secure") == {"type": "secure"}, "Terraform removes it that way"
+    with pytest.raises(ValueError, match="'timeing' is not a property"):
+        await after(ha="timeing=")

@@ -1,8 +1,6 @@
 /** Switches HA to its patient timing. */
 
-import { changeOptions, readOptions } from "../api/settings";
-import { parametersFor } from "../settings/options";
+import { changeOptions } from "../api/settings";
 
 /** HA's other options stay. */
-export const bePatient = async () =>
-  changeOptions(parametersFor(await readOptions(), { "ha.timing": "patient" }));
+export const bePatient = () => changeOptions({ ha: "timing=patient" });

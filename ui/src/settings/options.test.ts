@@ -13,4 +13,7 @@ test("a change keeps the other properties, and an empty option is deleted", () =
     crs: "ha=dynamic,unknown=1",
     delete: "bwlimit,mac_prefix",
   });
+  expect(parametersFor(options, { "ha.timing": "", "ha.shutdown_policy": "freeze" })).toEqual({
+    ha: "timing=,shutdown_policy=freeze",
+  });
 });

@@ -5,6 +5,8 @@ import { readProperties } from "../guest/properties";
 import { filled, valuesOf, withDelete, type Values } from "../shell/values";
 
 const WITH_PROPERTIES = ["bwlimit", "crs", "ha", "migration", "next-id", "replication", "webauthn"];
+/** In these options, the server keeps the properties that a change does not name. */
+const MERGED = ["ha", "replication", "webauthn"];
 
 function propertiesOf(value: unknown): Values {
   return typeof value === "string" ? readProperties(value, "type") : valuesOf(value ?? {});
@@ -27,6 +29,8 @@ export function parametersFor(options: Options, changes: Values): Values {
   for (const [name, value] of Object.entries(changes)) {
     const [option = name, key] = name.split(".");
     if (key === undefined) texts[option] = value;
+    else if (MERGED.includes(option))
+      texts[option] = [texts[option], `${key}=${value}`].filter(Boolean).join();
     else {
       const properties = filled({
         ...propertiesOf(texts[option] ?? optionOf(options, option)),

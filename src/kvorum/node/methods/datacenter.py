@@ -123,7 +123,7 @@ class Options(Parameters):
         None,
         alias="registered-tags",
         pattern=r"^(?:(?i:[a-z0-9_][a-z0-9_\-\+\.]*);)*(?i:[a-z0-9_][a-z0-9_\-\+\.]*)$",
-        description="Is stored, but has no effect.",
+        description="The tags that only users with Sys.Modify on / may add to a guest, or remove from it.",
     )
     replication: Annotated[str, _Checked("replication")] | None = Field(
         None,
@@ -143,7 +143,12 @@ class Options(Parameters):
         None, description="Is stored, but has no effect: use 'webauthn'."
     )
     user_tag_access: Annotated[str, _Checked("user-tag-access")] | None = Field(
-        None, alias="user-tag-access", description="Is stored, but has no effect."
+        None,
+        alias="user-tag-access",
+        description=(
+            "Which tags users without Sys.Modify on / may add and remove. 'user-allow' is 'free' (the "
+            "default), 'none', 'list' (those in 'user-allow-list') or 'existing' (also those of any guest)."
+        ),
     )
     webauthn: Annotated[str, _Checked("webauthn")] | None = Field(
         None,
@@ -176,7 +181,22 @@ async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
 
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
-    """Change or remove options that apply to the whole cluster. The others keep their values."""
+    """Change or remove options that apply to the whole cluster. The others keep their values.
+
+    In 'ha', 'replication' and 'webauthn', the other properties stay too, and 'NAME=' removes one.
+    """
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
-    change = option_edit(changes, p.delete, p.description)
+    option_edit(changes, p.delete, p.description)  # refuses an option that is both set and deleted
+
+    def change(text: str) -> str:
+        stored = OptionsFile.parse(text).values
+        merged = {
+            key: datacenter.merged(key, stored.get(key, ""), value)
+            for key, value in changes.items()
+            if key in datacenter.MERGED
+        }
+        emptied = {key for key, value in merged.items() if not value}
+        values = {key: value for key, value in (changes | merged).items() if key not in emptied}
+        return option_edit(values, {*p.delete, *emptied}, p.description)(text)
+
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)
