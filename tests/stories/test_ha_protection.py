@@ -15,6 +15,7 @@ from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
 from kvorum.interface import Identity
+from kvorum.replication.records import freshness
 from kvorum.server.peers import form_fields
 from kvorum.store import ClusterLog
 
@@ -69,11 +70,10 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     assert not await problems(cluster)
     assert not await warnings_of(cluster, "PUT", "/nodes/n1/qemu/100/config", description="harmless")
 
-    assert "100-0 is disabled" in await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=1)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
     (fate,) = (await outlook(cluster, "n1"))["guests"]
     assert fate["replica"]["neglect"] == "disabled" and "waits for its node" in fate["remarks"][-1]
-    assert "100-0 is disabled" in (await status(cluster, "service:vm:100"))["kvorum-trouble"]
-    assert (await problems(cluster)).keys() == {"ha-old-replica"}
+    assert not await problems(cluster), "the replica is still young enough"
     assert not await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=0)
 
     pending = await warnings_of(cluster, "PUT", "/nodes/n1/qemu/100/config", ide1="local:0.01,replicate=0")
@@ -203,3 +203,22 @@ async def test_a_call_without_guests_is_not_blamed_for_a_node_that_fails_meanwhi
     await cluster["n2"].kill()
     await until(of_this_guest)
     assert of_any_guest() == []
+
+
+async def test_without_a_limit_ha_starts_no_replica_that_a_nightly_backup_would_beat(
+    monkeypatch: pytest.MonkeyPatch, three_nodes: ThreeNodes
+) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await protect_by_replica(cluster)
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    monkeypatch.setattr(freshness, "_two_intervals_s", lambda event, point: 1800.0)
+    behind_s = freshness.Freshness.behind_s
+    monkeypatch.setattr(
+        freshness.Freshness, "behind_s", lambda self, until: behind_s(self, until + 40 * 86400)
+    )
+    await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"description": "40 days later"})
+    assert "target" not in (await outlook(cluster, "n1"))["guests"][0]
+    assert "40 days behind" in (await problems(cluster))["ha-unprotected"]
+    await cluster.call("PUT", "/cluster/options", {"ha": f"max_replica_age={50 * 86400}"})
+    assert (await outlook(cluster, "n1"))["guests"][0]["target"] == "n2"

@@ -221,7 +221,6 @@ class ErrorCode(Enum):
     HA_STAYS_ON_NODE = "Warning: the maintenance leaves the guest on its node.", "vmid", "node", "reason"
     HA_STAYS_OFF = "Warning: if its node fails, the guest can't start.", "vmid", "node", *_REASON
     HA_NO_ROOM = "Warning: if its node fails, the guest may not fit elsewhere.", "vmid", "node", *_REASON
-    HA_STALE_REPLICA = "Warning: no job keeps the guest's replica fresh.", "vmid", "node", "reason"
     HA_LEAVES_BEHIND = "Warning: a failover loses a part of the configuration.", "vmid", "node", *_REASON
     HA_NODE_UNFIT = "Warning: HA can't start the guest on one of the nodes.", "vmid", "node", *_REASON
     HA_NODE_UNCERTAIN = "Warning: a node may lack what a setting needs.", "vmid", "node", "subject"

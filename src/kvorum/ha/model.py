@@ -155,11 +155,13 @@ class Resource(Tenant):
     lock: str = ""
     """The lock in the guest's configuration, such as ``backup``."""
     max_replica_age: int | None = None
-    """How many seconds of writes a failover may lose, or ``None`` for no limit."""
+    """How many seconds of writes a failover may lose. With ``None``, ``default_limits`` apply."""
     is_sync_limit: bool = False
     """Whether nobody has set ``max_replica_age``, and it is 0 because the guest has a synchronous job."""
     lags: Mapping[str, float] = field(default_factory=dict)
     """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
+    default_limits: Mapping[str, float] = field(default_factory=dict)
+    """The limit of each node in ``lags`` if nobody has set one. It forbids, and never permits a loss."""
     sleepers: frozenset[str] = frozenset()
     """The nodes that sleep or were off on purpose. Their replicas may be far older than the job promises."""
     is_intact: bool = False
@@ -195,8 +197,11 @@ class Resource(Tenant):
         if self.is_intact or (self.has_failed_disk and self.max_replica_age is None) or not self.shall_run:
             return frozenset(self.lags)
         if self.max_replica_age is None:
-            return self.sleepers.intersection(self.lags)
+            return frozenset(node for node in self.lags if node in self.sleepers or self._is_outdated(node))
         return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
+
+    def _is_outdated(self, node: str) -> bool:
+        return is_too_old(self.lags[node], self.default_limits.get(node))
 
     def why_too_old(self, allowed: frozenset[str]) -> str:
         """Returns why a failover can't use the replicas on the allowed nodes; empty unless one is too old."""
@@ -213,6 +218,11 @@ class Resource(Tenant):
             return (
                 f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
                 f"{self.node}, unless you {accept}."
+            )
+        if self.max_replica_age is None and self._is_outdated(node):
+            return (
+                f"Its replica on {node} is {span(lag)} behind, which is more than two of its job's intervals "
+                f"and a day. It waits for {self.node}, unless you set max_replica_age, or {accept}."
             )
         if self.max_replica_age is None:
             doubt = "its disk may work again" if self.has_failed_disk else f"{node} has been off on purpose"

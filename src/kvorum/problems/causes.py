@@ -114,7 +114,7 @@ def _replica_nodes(problem: Problem, around: Surroundings) -> set[str]:
     if problem.code in _OF_TARGET:
         return {str(values.get("target"))}
     lacks_replica = problem.code == "ha-unprotected" and values.get("cause") in ("replica", "too-old")
-    if (lacks_replica or problem.code == "ha-old-replica") and isinstance(vmid := values.get("vmid"), int):
+    if lacks_replica and isinstance(vmid := values.get("vmid"), int):
         return set(around.targets.get(vmid, ()))
     return set()
 
@@ -250,7 +250,7 @@ def _starts_awaited(finding: Entry, around: Surroundings) -> Set[str]:
     if problem.code in _SEEN_AT_STARTUP:
         return set(nodes) if around.starting >= set(nodes) else set()
     ends = _replica_nodes(problem, around)
-    return {*ends, *nodes} if ends and problem.code != "ha-old-replica" else set()
+    return {*ends, *nodes} if ends else set()
 
 
 def _offline_id(node: str) -> str:

@@ -22,7 +22,7 @@ from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Membership
 from kvorum.store.absences import Absence, Kind, moment
 
-_FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-old-replica", "slow-watchdog"})
+_FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "slow-watchdog"})
 """The codes whose messages begin with "If node ... fails"."""
 _OF_ONLINE_NODE = _FORECASTS | {"api-port-closed", "migration-ports-closed"}
 

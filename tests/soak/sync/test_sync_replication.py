@@ -226,7 +226,7 @@ async def test_disabling_and_deleting_the_job_say_what_a_failover_then_does(worl
     session = await world.in_sync()
 
     said = await warnings_of("PUT", disable=1)
-    assert "can't start on another node" in said and "no job keeps fresh" not in said
+    assert "can't start on another node" in said
     await until(lambda: "because job 100-0 is disabled" in world.state.text())
     assert world.state.text().count("is disabled") == 1
     assert "is not in sync" in str(await cluster.call("GET", "/kvorum/cluster/ha/outlook"))
@@ -234,4 +234,4 @@ async def test_disabling_and_deleting_the_job_say_what_a_failover_then_does(worl
     await cluster.call("PUT", path, {"disable": 0})
     await world.in_sync(after=session)
     said = await warnings_of("DELETE")
-    assert "HA now accepts that loss" in said and "no job keeps fresh" not in said
+    assert "HA now accepts that loss" in said

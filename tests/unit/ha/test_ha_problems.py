@@ -79,7 +79,7 @@ async def test_a_reset_names_the_remedies_that_are_left(
     store = await reset_node(tmp_path, links, f"shutdown_policy=migrate,timing={timing}", timing)
     (problem,) = await reset_problems(store, tmp_path)
     assert "lost contact" in problem.message and problem.values["cause"] == cause
-    assert ("--ha shutdown_policy=migrate,timing=patient." in problem.remedy) == ("timing" in cause)
+    assert ("--ha timing=patient." in problem.remedy) == ("timing" in cause)
     assert ("pvecm link add" in problem.remedy) == ("link" in cause)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from typing import Any
 
 import pytest
 from memory_store import MemoryStore
@@ -16,6 +17,7 @@ from kvorum.ha.outlook import replica_age
 from kvorum.ha.settings import config
 from kvorum.ha.settings.config import RESOURCES, HaFile
 from kvorum.node import datacenter
+from kvorum.replication.records.freshness import Freshness
 from kvorum.store import Touch
 
 
@@ -73,3 +75,42 @@ async def test_a_schedule_that_cannot_meet_the_limit_is_a_problem() -> None:
         await store.write(f"nodes/n1/qemu-server/{vmid}.conf", "memory: 32\n")
     (problem,) = await replica_age.find_problems(store)
     assert "at most 10 min behind, but job 100-0 pauses for up to" in problem.remedy
+
+
+DAY = 86400
+FRIDAY = time.mktime((2027, 1, 15, 2, 0, 5, 0, 0, -1))
+
+
+@pytest.mark.parametrize(
+    ("schedule", "at", "days"),
+    [
+        ("*/15", FRIDAY, 1 + 1 / 48),
+        ("02:00", FRIDAY, 3),
+        ("02:00", FRIDAY - 3600, 3),  # a run by hand, shortly before a scheduled one
+        ("mon..fri 02:00", FRIDAY, 5),
+        ("mon..fri 02:00", FRIDAY - 4 * DAY, 3),
+        ("2020-1-1", FRIDAY, 1),
+        ("", FRIDAY, 1),
+    ],
+)
+def test_the_default_limit_is_two_intervals_and_a_day(schedule: str, at: float, days: float) -> None:
+    state = Freshness("100-0", 100, "n2", at, schedule=CalendarEvent.parse(schedule) if schedule else None)
+    assert state.default_limit_s == pytest.approx(days * DAY, abs=60)
+
+
+@pytest.mark.parametrize(
+    ("facts", "too_old"),
+    [
+        ({}, {"n3"}),
+        ({"max_replica_age": 50 * DAY}, set()),
+        ({"max_replica_age": 0, "is_sync_limit": True}, {"n2", "n3"}),
+        ({"has_failed_disk": True}, {"n2", "n3"}),
+        ({"sleepers": frozenset({"n2"})}, {"n2", "n3"}),
+    ],
+)
+def test_the_default_limit_only_forbids(facts: dict[str, Any], too_old: set[str]) -> None:
+    lags, limits = {"n2": 60.0, "n3": 40.0 * DAY}, {"n2": 1.0 * DAY, "n3": 1.0 * DAY}
+    resource = Resource("vm:100", node="n1", lags=lags, default_limits=limits, **facts)
+    assert resource.too_old == too_old
+    if not facts:
+        assert "40 days behind, which is more than two of" in resource.why_too_old(frozenset({"n3"}))

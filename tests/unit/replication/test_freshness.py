@@ -60,6 +60,12 @@ async def test_a_replica_is_behind_by_the_age_of_its_restore_point() -> None:
     assert is_too_old(state.behind_s(AT + 30), 30) and is_too_old(0, 0)
 
 
+async def test_a_disabled_job_keeps_its_schedule_for_the_default_limit() -> None:
+    (state,) = await states(job=f"{JOB}\tdisable 1\n\tschedule */30\n", after_s=40 * 86400)
+    assert state.default_limit_s == 86400 + 3600
+    assert is_too_old(state.behind_s(AT + 40 * 86400), state.default_limit_s)
+
+
 async def test_a_marked_replica_has_everything_also_after_the_guests_node_has_died() -> None:
     (state,) = await states(mark=MARK, after_s=10**6, off="n1")
     assert (state.state, state.behind_s(AT + 10**6), state.neglect) == ("complete", 0, None)

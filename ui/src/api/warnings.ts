@@ -116,7 +116,6 @@ const GAPS = [
   "ha-stays-on-node",
   "ha-stays-off",
   "ha-no-room",
-  "ha-stale-replica",
   "ha-leaves-behind",
   "ha-node-unfit",
   "ha-node-uncertain",

@@ -202,8 +202,6 @@ export const deErrors: ErrorText = {
     "ha-stays-off": "Fällt {node} aus, kann {guest} auf keinem anderen Knoten starten. Grund: {reason}",
     "ha-no-room":
       "Fällt {node} aus, findet {guest} womöglich auf keinem anderen Knoten Platz. Grund: {reason}",
-    "ha-stale-replica":
-      "Fällt {node} aus, startet {guest} von einem Replikat, das kein Job mehr aktuell hält. Grund: {reason}",
     "ha-leaves-behind":
       "Fällt {node} aus, startet {guest} ohne einen Teil der Konfiguration. Grund: {reason}",
     "ha-starts-when-armed":

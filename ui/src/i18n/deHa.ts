@@ -192,7 +192,7 @@ export const deHa: Shape<typeof enHa> = {
     maxRelocateText: "Auf so vielen anderen Knoten wird der Start danach versucht.",
     maxAge: "Höchstalter des Replikats",
     maxAgeText:
-      "Wie viele Sekunden bei einem Failover verloren gehen dürfen. Ist das Replikat älter, wartet die VM auf ihren Knoten. Leer: Vorgabe des Clusters. Gibt es keine, erlaubt ein synchroner Job keinen Verlust.",
+      "Wie viele Sekunden bei einem Failover verloren gehen dürfen. Ist das Replikat älter, wartet die VM auf ihren Knoten. Leer: Vorgabe des Clusters. Gibt es keine, gelten zwei Intervalle des Jobs und ein Tag; ein synchroner Job erlaubt keinen Verlust.",
     comment: "Kommentar",
     rules: "Regeln",
     rule: "Regel",

@@ -312,8 +312,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie die Grenze.",
     "ha-no-room":
       "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für {guest}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
-    "ha-old-replica":
-      "Fällt Knoten {node} aus, startet {guest} aus einem Replikat, das kein Job aktuell hält.|Aktivieren Sie einen Replikationsjob für die VM, oder legen Sie einen an.",
+    "former-certificate":
+      "Knoten {node} zeigt noch sein Zertifikat von vor dem Beitritt. Programme, die der CA des Clusters vertrauen, lehnen es ab.|Öffnen Sie die Oberfläche dieses Knotens, und wechseln Sie in der Ansicht Cluster zum Zertifikat des Clusters.",
+    "pci-boot-outdated":
+      "Die initramfs von Knoten {node} kennt die PCI-Geräte seiner VMs nicht in ihrem heutigen Stand.|Führen Sie dort „update-initramfs -u -k all“ aus, und beheben Sie den Fehler. Kvorum versucht es stündlich erneut.",
     "ha-immovable":
       "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|Lösen Sie, was den Gast an seinen Knoten bindet, oder fahren Sie ihn für die Wartung herunter.",
     "firewall-unconfirmed":

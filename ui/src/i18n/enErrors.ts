@@ -165,7 +165,6 @@ export const enErrors = {
     "storage-has-guests": "Guests have disks or CDs on {storage}, and can't use them without this storage.",
     "ha-stays-off": "If {node} fails, {guest} can't start on another node. {reason}",
     "ha-no-room": "If {node} fails, {guest} may not fit on another node. {reason}",
-    "ha-stale-replica": "If {node} fails, {guest} starts from a replica that no job keeps fresh. {reason}",
     "ha-leaves-behind": "If {node} fails, {guest} starts without a part of its configuration. {reason}",
     "ha-starts-when-armed": "HA is disarmed, so {guest} starts only when HA is armed.",
     "node-not-shut-down": "Node {node} is offline. If it still runs, shut it down yourself.",

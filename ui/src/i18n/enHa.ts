@@ -187,7 +187,7 @@ export const enHa = {
     maxRelocateText: "On how many other nodes a start is tried after that.",
     maxAge: "Max. replica age",
     maxAgeText:
-      "How many seconds of writes a failover may lose. With an older replica, the VM waits for its node. Empty: the cluster's default. If there is none, a synchronous job allows no loss.",
+      "How many seconds of writes a failover may lose. With an older replica, the VM waits for its node. Empty: the cluster's default. If there is none, two of the job's intervals and a day; a synchronous job allows no loss.",
     comment: "Comment",
     rules: "Rules",
     rule: "Rule",

@@ -96,8 +96,8 @@ class ReplicaFacts:
             return ""
         return node if node in self._store.membership.nodes else ""
 
-    def lags(self, vmid: int, file: File, ran_until: float) -> dict[str, float]:
-        """Returns the value for ``Resource.lags``. ``file`` is the guest's configuration.
+    def lags(self, vmid: int, file: File, ran_until: float) -> tuple[dict[str, float], dict[str, float]]:
+        """Returns the values for ``Resource.lags`` and ``default_limits``, from the configuration ``file``.
 
         ``ran_until`` is the time up to which the guest may have run, in Unix seconds.
         """
@@ -107,7 +107,11 @@ class ReplicaFacts:
         states = [state for state in self._freshness.of(vmid) if state.at and state.node not in with_disks]
         complete = {state.node for state in states if state.loses_nothing}
         best_last = sorted(states, key=lambda state: (state.usable, state.at))
-        return {state.node: state.behind_s(until) for state in best_last if state.node not in complete}
+        best = {state.node: state for state in best_last if state.node not in complete}
+        return (
+            {node: state.behind_s(until) for node, state in best.items()},
+            {node: state.default_limit_s for node, state in best.items()},
+        )
 
     def disks(self, vmid: int, file: File) -> dict[str, dict[str, ReplicaDisk]]:
         """Returns, for each node with a replica of the guest, which of the guest's local disks it has.

@@ -54,8 +54,8 @@ _STATES = (
 )
 _AGE = (
     "How many seconds of writes a failover to a replica may lose. With only older replicas, the guest waits "
-    "for its node. The default is in the cluster's option 'ha'; without it, there is no limit, "
-    "or 0 with a synchronous replication job."
+    "for its node. The default is in the cluster's option 'ha'; without it, it is two of the job's "
+    "intervals and a day, or 0 with a synchronous replication job."
 )
 _State = Literal["started", "stopped", "enabled", "disabled", "ignored"]
 

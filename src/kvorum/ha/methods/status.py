@@ -36,7 +36,7 @@ from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 
-_IN_STATUS = (Kind.IMMOVABLE, Kind.NEGLECTED, Kind.MAJORITY)
+_IN_STATUS = (Kind.IMMOVABLE, Kind.MAJORITY)
 
 
 class StatusQuestion(Parameters):

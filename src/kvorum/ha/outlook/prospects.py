@@ -84,9 +84,7 @@ class Prospects:
             self._guests.replicas.coverage(),
             self._guests.fits.cluster(),
             announcement.published(self._store),
-            int(time.time())
-            if any(r.lags and r.max_replica_age for r in self._facts.resources.values())
-            else 0,
+            self._ageing(),
         )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
@@ -95,6 +93,11 @@ class Prospects:
             self._facts = Facts(nodes, resources, constraints, self._guests.scheduler())
             self._cache = key, self._predict(record, key.cluster)
         return self._cache[1]
+
+    def _ageing(self) -> int:
+        """Returns a number that changes whenever time alone may have made a replica too old."""
+        limits = [each.max_replica_age for each in self._facts.resources.values() if each.lags]
+        return int(time.time()) if any(limits) else int(time.time()) // 60 if None in limits else 0
 
     def _predict(self, record: ManagerStatus, cluster: Cluster) -> tuple[Outlook, ...]:
         configs, asked = self._guests.configs(self._facts.resources), set[tuple[str, str]]()

@@ -25,9 +25,6 @@ from kvorum.replication.records.freshness import Freshness, Neglect
 from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store
 
-_ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})
-"""Replication itself reports the enabled jobs that make no restore points."""
-
 
 class Kind(StrEnum):
     """What would go wrong. Each value is the start of the gap's sentence."""
@@ -35,7 +32,6 @@ class Kind(StrEnum):
     STAYS_OFF = "If {node} fails, {sid} can't start on another node."
     NO_ROOM = "If {node} fails, {sid} may not fit on another node."
     IMMOVABLE = "{sid} can't migrate, so it stays on {node} in a maintenance, and is stopped for a reboot."
-    NEGLECTED = "If {node} fails, {sid} starts from a replica that no job keeps fresh."
     LEAVES_BEHIND = "If {node} fails, {sid} starts without a part of its configuration."
     MAJORITY = "If {node} fails, HA can't start guests, because the other nodes have no majority."
 
@@ -73,7 +69,6 @@ class Gap(Finding):
                 vmid=vmid, node=node, reason=reason, why=why, subject=subject
             ),
             Kind.IMMOVABLE: ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=reason, why=why, subject=subject),
-            Kind.NEGLECTED: ErrorCode.HA_STALE_REPLICA.cause(vmid=vmid, node=node, reason=reason),
             Kind.LEAVES_BEHIND: ErrorCode.HA_LEAVES_BEHIND.cause(
                 vmid=vmid, node=node, reason=reason, why=why, subject=subject
             ),
@@ -152,20 +147,11 @@ class Gaps:
                     "loss. Enable the job, or allow a loss with max_replica_age."
                 )
                 yield Gap(Cause.TOO_OLD, reason, kind=Kind.STAYS_OFF, sid=sid, node=node)
-            elif replica is not None and replica.neglect in _ABANDONED and not self._is_replaced(replica):
-                reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
-                yield Gap(str(replica.neglect), reason, kind=Kind.NEGLECTED, sid=sid, node=node)
 
     def _is_leaving_sync(self, sid: str, replica: Freshness) -> bool:
         """Returns whether a job was just disabled, so that HA will refuse its replica in a moment."""
         is_in_sync = replica.sync is not None and replica.sync.state is SyncState.IN_SYNC
         return is_in_sync and replica.neglect is Neglect.DISABLED and self._prospects.accepts_no_loss(sid)
-
-    def _is_replaced(self, replica: Freshness) -> bool:
-        """Returns whether a synchronous job was just deleted, and another job's replica will be used."""
-        if not (replica.session and replica.neglect is Neglect.REMOVING):
-            return False
-        return any(each.usable and not each.neglect for each in self._prospects.replicas(replica.vmid))
 
 
 def _of_node(loss: Loss) -> Gap | None:

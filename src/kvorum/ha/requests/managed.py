@@ -154,7 +154,7 @@ class ManagedGuests(Participant, Fencing):
         return {"ha": {"managed": 0} if state is None else {"managed": 1, "state": state}}
 
     def max_replica_age(self, vmid: int) -> int | None:
-        """Returns how many seconds of writes a guest may lose by a start from a replica; ``None`` for any."""
+        """Returns how many seconds of writes a guest may lose by a start from a replica, if that is set."""
         return resource.max_replica_age if (resource := self._resource(vmid)) is not None else None
 
     async def end_error(self, vmid: int, who: str) -> None:

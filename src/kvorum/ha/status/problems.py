@@ -11,7 +11,7 @@ from kvorum.cluster.votes import taken_from_ha
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.ha.daemons import fence_agents, late_resets
-from kvorum.ha.daemons.cluster import chosen_timing, ha_options, read_cluster
+from kvorum.ha.daemons.cluster import chosen_timing, read_cluster
 from kvorum.ha.daemons.lease_losses import last_reset
 from kvorum.ha.fencing.fence_devices import FenceDevice, is_secret
 from kvorum.ha.fencing.timing import Timing
@@ -95,18 +95,6 @@ HA_IMMOVABLE = ProblemType(
     message="{guest} can't migrate, so a maintenance does not move it off node {node}.",
     remedy="{reason}",
     view=View(guest="hardware"),
-    manual="ha.md",
-)
-HA_OLD_REPLICA = ProblemType(
-    "ha-old-replica",
-    Severity.WARNING,
-    values="vmid node reason",
-    message="If node {node} fails, {guest} starts from a replica that no job keeps fresh.",
-    remedy="{reason} Enable or create a replication job for the {noun}.",
-    page_remedy="Enable, mend or add a replication job.",
-    button="protect",
-    view=View(guest="replication", datacenter="replication"),
-    traits=Trait.RISKS_DATA | Trait.HINDERS_FAILOVER,
     manual="ha.md",
 )
 HA_NO_ROOM = ProblemType(
@@ -301,8 +289,6 @@ def _of_gap(gap: Gap) -> Problem:
             return HA_NO_MAJORITY.at(Object.cluster(), node=node, reason=gap.message)
         case Kind.IMMOVABLE:
             return HA_IMMOVABLE.at(guest, vmid=vmid, guest=label, node=node, reason=reason)
-        case Kind.NEGLECTED:
-            return HA_OLD_REPLICA.at(guest, vmid=vmid, guest=label, noun=noun, node=node, reason=gap.message)
         case Kind.NO_ROOM:
             return HA_NO_ROOM.at(guest, vmid=vmid, guest=label, noun=noun, node=node)
         case _:
@@ -339,8 +325,7 @@ async def reset_problems(store: Store, state_dir: Path) -> list[Problem]:
     links = len(read_cluster(store).links.get(node, ()))
     if (reset.links, reset.timing) != (links, chosen_timing(store)):
         return []
-    options = ",".join(f"{key}={value}" for key, value in (ha_options(store) | {"timing": "patient"}).items())
-    command = f"pvesh set /cluster/options --ha {options}"
+    command = "pvesh set /cluster/options --ha timing=patient"
     can_help = {"timing": reset.timing != "patient", "link": links == 1}
     cause = "-".join(name for name, helps in can_help.items() if helps)
     at = time.strftime("%F %H:%M", time.localtime(reset.time))

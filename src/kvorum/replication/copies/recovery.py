@@ -309,6 +309,12 @@ class Recoveries:
             return None
         return max(0.0, round(self._inventory.last_seen(source) - copy.at, 1))
 
+    def _is_too_old(self, copy: KeptCopy, source: str, limit_s: int | None) -> bool:
+        state = self._freshness.on_node(copy.job, copy.node)
+        if limit_s is None and state is not None and state.at == copy.at:
+            return is_too_old(state.behind_s(self._inventory.last_seen(source)), state.default_limit_s)
+        return is_too_old(self._lag_s(copy, source), limit_s)
+
     async def _set_aside(self, job: str, *, locked: bool, log: TaskLog) -> None:
         async with contextlib.nullcontext() if locked else self._receiver.exclusive(job):
             if id := await self._receiver.replicas.set_aside(job):
@@ -335,7 +341,7 @@ class Recoveries:
         survey = await self._inventory.survey(vmid)
         copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
         limit_s = limit_for(self._max_age_s(vmid), is_sync=first_sync.is_done(self._store, vmid))
-        if copy is None or is_too_old(self._lag_s(copy, survey.primary), limit_s):
+        if copy is None or self._is_too_old(copy, survey.primary, limit_s):
             advice = survey.advice() or "No node that answers has a replica."
             raise KvorumError(f"{refusal}.\n{advice}").meaning(Failure.NEVER)
         log.warn(f"{refusal}, and its old node is off, so it uses {copy.describe(survey.now)}")

@@ -35,6 +35,7 @@ from kvorum.tasks.schedule import next_run
 
 MARKS = "replicated"
 """The store's folder for the ``Mark`` of each guest."""
+_DAY_S = 86400.0
 OVERDUE_S = 600.0
 """A job is overdue if it has missed two scheduled runs, and the first was due at least this long ago."""
 
@@ -126,6 +127,17 @@ class Freshness:
     is_unknown: bool = False
     """Whether the replica lacked nothing when this node last had quorum. The guest may have gone on since."""
     type: GuestType = GuestType.VM
+    schedule: CalendarEvent | None = None
+    """The job's schedule, also if the job is disabled."""
+
+    @property
+    def default_limit_s(self) -> float:
+        """How far the replica may be behind if nobody has set a limit: two intervals of its job and a day.
+
+        Beyond that, a nightly backup is newer. A replica without scheduled runs has only the day.
+        """
+        since = int(max(self.at, self.unchanged_until))
+        return _DAY_S + (_two_intervals_s(self.schedule, since) if self.schedule else 0.0)
 
     @property
     def label(self) -> str:
@@ -218,7 +230,8 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
     """Returns the state of each job's replica, followed by the replicas that have no job."""
     states = []
     for job in guest.jobs:
-        state = replace(_replica(guest, job.id, job.target), error=guest.errors.get(job.id, ""))
+        state = _replica(guest, job.id, job.target)
+        state = replace(state, error=guest.errors.get(job.id, ""), schedule=job.event)
         neglect, text = _neglect(job, state, now)
         if neglect is Neglect.OVERDUE and job.target in guest.absences:
             neglect, text = None, ""
@@ -334,3 +347,16 @@ def _overdue_at(event: CalendarEvent, point: int) -> float:
     first = next_run(event, point)
     second = next_run(event, first) if first is not None else None
     return float("inf") if first is None else max(first + OVERDUE_S, second or 0.0)
+
+
+@functools.lru_cache(maxsize=4096)
+def _two_intervals_s(event: CalendarEvent, point: int) -> float:
+    """Returns the time until the second run after ``point``, so a weekend counts only where it falls.
+
+    A run by hand lies between two scheduled ones, and must not shorten the result.
+    """
+    runs = [float(point)]
+    while len(runs) < 4 and (following := next_run(event, runs[-1])) is not None:
+        runs.append(following)
+    shortest = min(runs[2] - runs[1], runs[3] - runs[2]) if len(runs) == 4 else 0.0
+    return max(runs[:3][-1] - point, 2 * shortest)
