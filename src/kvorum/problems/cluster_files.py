@@ -1,8 +1,9 @@
-"""Declares the file in /etc/pve that holds the acknowledgements of problems."""
+"""Declares the files in /etc/pve that hold the acknowledgements of problems, and the openings."""
 
 from functools import partial
 
 from kvorum.problems.acknowledgements import FILE, without
+from kvorum.store import openings
 from kvorum.store.cluster_files import ClusterFile, rename_in_json
 
 FILES = (
@@ -12,4 +13,5 @@ FILES = (
         remove_node=lambda text, node: without(text, nodes=[node.name]),
         remove_guest=lambda text, guest: without(text, vmids=[guest.vmid]),
     ),
+    openings.DECLARED,
 )

@@ -1,22 +1,36 @@
-"""The API methods that list the cluster's problems, and acknowledge them."""
+"""The API methods that list the cluster's problems, acknowledge them, and close openings."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.problems import ObjectType, Severity
-from kvorum.interface import Boolean, Command, Context, LoggedIn, NodeName, Parameters, Privilege, method
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    LoggedIn,
+    NodeName,
+    NoParameters,
+    Parameters,
+    Privilege,
+    TextList,
+    method,
+)
 from kvorum.problems import acknowledgements, report
 from kvorum.problems.causes import Cause, Surroundings, awaited_node, by_cause, risks_data
 from kvorum.problems.cluster import Entry
 from kvorum.problems.findings import listed, surroundings
 from kvorum.problems.runner import Runner
-from kvorum.store import Edit, Store, edit_files
+from kvorum.store import Edit, Store, edit_files, openings
+from kvorum.store.node_versions import need_feature
 
 
 class ProblemFilter(Parameters):
@@ -125,6 +139,82 @@ async def acknowledge(ctx: Context, p: AcknowledgeParameters) -> None:
         edit.write(acknowledgements.FILE, acknowledgements.render(known))
 
     await edit_files(store, change, who=ctx.identity.name)
+
+
+class OpeningRow(TypedDict):
+    """A setting that an upgrade or a move has left open."""
+
+    id: str
+    setting: str
+
+
+class Openings(Parameters):
+    id: TextList = Field((), description="The ids of the entries. Default: all.")
+
+
+class KeptOpenings(Parameters):
+    id: TextList = Field(description="The ids of the entries.")
+
+
+_OPENINGS = "/kvorum/cluster/openings"
+
+
+@method("GET", _OPENINGS, permission=Privilege("/", "Sys.Audit"), protected=True,
+        commands=(Command("pvecm openings list"),))  # fmt: skip
+async def list_openings(ctx: Context, p: NoParameters) -> list[OpeningRow]:
+    """List the settings that an upgrade or a move has left open, so that nothing was cut off."""
+    return [OpeningRow(id=id, setting=text) for id, text in _chosen_openings(ctx.store, ()).items()]
+
+
+@method("POST", _OPENINGS, permission=Privilege("/", "Sys.Modify"), protected=True,
+        commands=(Command("pvecm openings close", "id..."),))  # fmt: skip
+async def close_openings(ctx: Context, p: Openings) -> None:
+    """Give the settings that an upgrade or a move has left open today's defaults.
+
+    An entry stays if closing it would lock you out. The call closes the others, and then fails.
+    """
+    from kvorum.firewall.lockout import Judge  # lazy: most clusters never need the firewall's code
+    from kvorum.firewall.stored import CLUSTER, reader
+    from kvorum.problems.openings import close
+
+    store, refusals = ctx.store, []
+    if not (chosen := _chosen_openings(store, p.id)):
+        return
+    await need_feature(store, TODAYS_FORMS)
+    judge = await Judge.of(ctx, CLUSTER)
+
+    def change(id: str, edit: Edit) -> None:
+        close(edit, id)
+        if judge is not None:
+            judge.check(reader(store), edit.text)
+
+    for id, setting in chosen.items():
+        try:
+            await edit_files(store, partial(change, id), who=ctx.identity.name)
+        except (NoQuorum, OutcomeUnknown):
+            raise
+        except KvorumError as error:
+            refusals.append(f"{setting} stays open: {error}")
+    if refusals:
+        raise Conflict("\n".join(refusals))
+
+
+@method("DELETE", _OPENINGS, permission=Privilege("/", "Sys.Modify"), protected=True,
+        commands=(Command("pvecm openings keep", "id..."),))  # fmt: skip
+async def keep_openings(ctx: Context, p: KeptOpenings) -> None:
+    """Leave settings open on purpose. They are no longer listed, and nothing closes them."""
+    chosen = _chosen_openings(ctx.store, p.id) if p.id else {}
+    await edit_files(ctx.store, lambda edit: openings.forget(edit, *chosen), who=ctx.identity.name)
+
+
+def _chosen_openings(store: Store, ids: Sequence[str]) -> dict[str, str]:
+    """Returns the open entries with these ids, or all without ids. Raises ``ParameterError``."""
+    from kvorum.problems.openings import listed
+
+    found = listed(Edit(store))
+    if unknown := [id for id in ids if id not in found]:
+        raise ParameterError({"id": f"'{unknown[0]}' is not open; 'pvecm openings list' has the ids"})
+    return {id: found[id] for id in ids or found}
 
 
 def _named(name: str, causes: Sequence[Cause]) -> Cause:

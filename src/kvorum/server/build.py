@@ -236,6 +236,7 @@ def build(
         "components": components.running(
             "storage_checks", "ceph_health", "links", "rolling", "verdicts", "metrics", "acme"
         ),
+        "openings": components.running("openings"),
         "sleep": components.running("sleep"),
         "settings": components.running("settings_reminders"),
         "self-test": components.running("selftest"),

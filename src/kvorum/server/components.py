@@ -91,6 +91,14 @@ def firewall(base: Base) -> Part:
     return together(base.services.add(firewall_loader.Loader, loader).running(), upkeep.running())
 
 
+@component(files=["openings"])
+def openings(base: Base) -> Part:
+    from kvorum.core.reconciler import running
+    from kvorum.problems.openings import follower
+
+    return running(follower(base.store, base.services.checks))
+
+
 @component("sdn", files=["sdn"], records=["{run}/sdn"])
 def networks(base: Base) -> Part:
     from kvorum.sdn import problems, tunnel_check

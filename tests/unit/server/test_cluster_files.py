@@ -36,6 +36,7 @@ EXAMPLES = {
     "jobs.cfg": f"{NOTE}vzdump: a\n\tnode n1\n\tvmid 100,200\n\nvzdump: b\n\texclude 100\n",
     "acknowledged-problems.json": '{"a:1":{"user":"u","time":1,"entries":[{"severity":"error","vmid":100},'
     '{"severity":"error","node":"n2","about":"n1"}]}}',
+    "openings": "node:n1\nnode:n2\ncard:100/net0\ncard:300/net0\n",
     "backup-state.json": '{"100":{"since":1,"good":2},"200":{"since":1,"good":2}}',
     "backup-news.json": '{"local/n1":{"qemu-300-20260301-020000":{"is_pinned":true}}}',
     "backup-pins.json": '{"local/n1":["qemu-300-20260301-020000"]}',

@@ -117,7 +117,7 @@ NOT_CHECKED = """
 sdn/.running-config sdn/gateways.json sdn/.lock sdn/pve-ipam-state.json sdn/controllers.cfg
 sdn/firewall/{name}.fw
 firewall/consent firewall/trial.json selftest/{name}.json selftest-report.json
-corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json
+corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json openings
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands
 cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key

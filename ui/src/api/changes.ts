@@ -112,6 +112,7 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["storage.cfg", [["storage entries"], ["storages"]]],
   ["failures.jsonl", [["failures"]]],
   ["acknowledged-problems.json", [["problems"]]],
+  ["openings", [["problems"]]],
   ["jobs.cfg", [["backup jobs"], ["snapshot jobs"], ["realm-sync"]]],
   ["replication.cfg", [["replication"]]],
   ["notifications.cfg", [["notifications"]]],

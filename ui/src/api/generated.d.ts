@@ -1898,6 +1898,9 @@ export interface Answers {
   "GET /kvorum/cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/notifications/targets/{}/problems": { data: null };
   "POST /kvorum/cluster/offsite": { data: Array<string> };
+  "DELETE /kvorum/cluster/openings": { data: null };
+  "GET /kvorum/cluster/openings": { data: Array<{ id: string; setting: string }> };
+  "POST /kvorum/cluster/openings": { data: null };
   "GET /kvorum/cluster/problems": { data: Array<{ name: string; subdir: string }> };
   "PUT /kvorum/cluster/problems/acknowledgement": { data: null };
   "GET /kvorum/cluster/protect": {

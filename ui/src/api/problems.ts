@@ -21,6 +21,11 @@ export async function checkProblems(): Promise<void> {
 export const createBridge = (node: string): Promise<string> =>
   callAndRefresh("POST", `/kvorum${nodePath(node)}/network/bridge`);
 
+/** Closes all that an upgrade or a move has left open. */
+export async function closeOpenings(): Promise<void> {
+  await callAndRefresh("POST", "/kvorum/cluster/openings", {});
+}
+
 /** Says for the whole cluster that the user knows about the problems of a group, or takes that back. */
 export async function acknowledge(problem: string, undo: boolean): Promise<void> {
   await callAndRefresh("PUT", "/kvorum/cluster/problems/acknowledgement", { problem, undo: undo ? 1 : 0 });

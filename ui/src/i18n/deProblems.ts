@@ -24,6 +24,11 @@ export const deProblems: Shape<typeof enProblems> = {
     knownBy: (user, time) =>
       `Bekannt seit ${time}${user && ` (${user})`}. Wird es schlimmer, erscheint es wieder.`,
     bridge: "Bridge erstellen",
+    closeOpenings: {
+      name: "Alle schließen",
+      title: "Diese Einstellungen schließen?",
+      text: "Die Firewall filtert dann die genannten Karten und Knoten nach ihren Regeln, und genannte Realms prüfen das Zertifikat ihres Servers. Was Sie von dieser Seite aussperren oder ein Netz trennen würde, bleibt offen.",
+    },
     bridgeAsk: (node) => `Bridge auf ${node} erstellen?`,
     bridgeText:
       "Die Bridge übernimmt die Adressen der Netzwerkkarte. Verliert der Knoten dadurch seine Verbindungen, stellt er die alte Konfiguration selbst wieder her.",
@@ -299,6 +304,8 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-off": "HA läuft nicht auf {nodes} und kann dort keine Gäste starten.|Aktivieren Sie HA dort.",
     "ha-ignored":
       "Seit der Rettung des Clusters ignoriert HA {guest}; es gibt also kein Failover.|Setzen Sie den HA-Zustand auf „{state}“, sobald die fehlenden Knoten zurück oder entfernt sind.",
+    "left-open":
+      "Ein Upgrade oder Umzug hat diese Einstellungen offen gelassen, damit nichts abgeschnitten wird: {settings}.|Schließen Sie sie, wenn Sie sie nicht offen brauchen.",
     "ha-disarmed":
       "HA ist deaktiviert. Fällt ein Knoten aus, werden seine Gäste nicht neu gestartet.|Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
     "ha-error/start": "{guest} konnte nicht starten.|Beheben Sie zuerst die Ursache.",

@@ -24,6 +24,11 @@ export const enProblems = {
     knownBy: (user: string, time: string) =>
       `Known since ${time}${user && ` (${user})`}. It shows again if it gets worse.`,
     bridge: "Create bridge",
+    closeOpenings: {
+      name: "Close all",
+      title: "Close these settings?",
+      text: "The firewall then filters the listed cards and nodes by their rules, and listed realms check their server's certificate. What would lock you out of this page or cut a network stays open.",
+    },
     bridgeAsk: (node: string) => `Create a bridge on ${node}?`,
     bridgeText:
       "The bridge takes over the addresses of the node's network card. If the node then loses its connections, it restores the old configuration by itself.",

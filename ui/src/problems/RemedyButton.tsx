@@ -3,7 +3,7 @@
 import { useState } from "react";
 import { releaseCluster, saveKeyFile, useIsRoot } from "../api/clusterSettings";
 import { armHa, enableHaOn } from "../api/ha";
-import { createBridge } from "../api/problems";
+import { closeOpenings, createBridge } from "../api/problems";
 import { recoverFrom, runJob } from "../api/replication";
 import { useRights } from "../api/rights";
 import { changeStorage } from "../api/storages";
@@ -103,6 +103,10 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
       const { bePatient: name, hints } = t.ha.timing;
       const question = { title: `${name}?`, text: hints.patient };
       return { name, right: ["/", "Sys.Modify"], question, run: bePatient };
+    }
+    case "closeOpenings": {
+      const { name, ...question } = t.problems.closeOpenings;
+      return { name, right: ["/", "Sys.Modify"], question, run: closeOpenings };
     }
     case "keyFile":
       return {

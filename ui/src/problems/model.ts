@@ -89,6 +89,7 @@ export type Remedy =
   | { kind: "enableHa"; nodes: string[] }
   | { kind: "armHa" }
   | { kind: "patience" }
+  | { kind: "closeOpenings" }
   | { kind: "tryAgain"; vmids: number[] }
   | { kind: "keyFile" }
   | { kind: "release" | "giveUp" }
@@ -98,7 +99,16 @@ export type Remedy =
   | { kind: "guest"; vmid: number; action: GuestAction };
 
 type Button =
-  "bridge" | "enableHa" | "disable" | "armHa" | "patience" | "keyFile" | "release" | "giveUp" | GuestButton;
+  | "bridge"
+  | "enableHa"
+  | "disable"
+  | "armHa"
+  | "patience"
+  | "closeOpenings"
+  | "keyFile"
+  | "release"
+  | "giveUp"
+  | GuestButton;
 type GuestButton = "firstBridge" | "replicate" | "failOver" | "tryAgain" | "stopIfRunning" | GuestAction;
 
 /** Returns the remedy that the API has for a problem, if there is one. */
@@ -116,6 +126,7 @@ export function remedyOf(problem: Problem, cluster: Cluster): Remedy | undefined
       return { kind: button, storage: object.id };
     case "armHa":
     case "patience":
+    case "closeOpenings":
     case "keyFile":
     case "release":
     case "giveUp":
