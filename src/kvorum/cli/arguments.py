@@ -2,7 +2,7 @@
 
 - ``--name value``, ``-name value`` and ``--name=value`` are equivalent.
 - A boolean may stand alone, or have the value 0 or 1 (on, off, yes, no, true, false).
-- For an array or a list, the option may be repeated. For any other option, the last value wins.
+- For an array or a list, the option may be repeated. Any other option has one value.
 - ``--`` ends the options.
 - An option may be shortened to any unique prefix, and letter case does not matter.
 - A positional argument may also be given as an option.
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from kvorum.cli.failures import UsageFailure, did_you_mean
 from kvorum.cli.table import Entry, MethodEntry, Parameter
+from kvorum.core.list_parameters import LISTS
 
 _TRUE = frozenset(("1", "on", "yes", "true"))
 _FALSE = frozenset(("0", "off", "no", "false"))
@@ -58,12 +59,25 @@ COMMON = {
     "--verbose <1|0>": "Print more details, such as the whole log of a task.",
 }
 """The options that every command accepts, with their descriptions."""
-_LISTS = frozenset((
-    "allow", "bridge_ports", "bridge_vids", "content", "delete", "exclude", "groups", "idlist", "mailto",
-    "nameserver", "nodes", "privs", "resources", "revert", "roles", "slaves", "tags", "targetstorage",
-    "tokens", "users", "vms",
-))  # fmt: skip
-"""The string parameters that hold comma-separated lists. Repeating such an option appends to its list."""
+_SEPARATORS = {
+    **dict.fromkeys(LISTS, ","),
+    "dest": ",",
+    "env": "\0",
+    "registered-tags": ";",
+    "remove-vanished": ";",
+    "scopes": " ",
+    "search": " ",
+    "source": ",",
+}
+"""The string parameters that hold lists. Repeating such an option appends to its list."""
+_LIST_ONLY_IN = {
+    "content": "/storage",
+    "dest": "/firewall/",
+    "search": "/dns",
+    "source": "/firewall/",
+    "storage": "/pools",
+}
+"""The names that are lists only in the methods whose path has this text."""
 PASSWORDS = ("password", "server-password")
 PROMPT = "\0"
 """The placeholder for a ``--password`` that was given without a value. The user is then prompted for it."""
@@ -89,7 +103,8 @@ def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = N
     parsed = parse_options(entry.method, words, entry.name)
     _assign_positionals(entry, parsed)
     for name, value in entry.fixed.items():
-        parsed.parameters[name] = value
+        if parsed.parameters.setdefault(name, value) != value:
+            raise UsageFailure(f"400 this command sets '{name}' itself; leave --{name} out", entry.name)
     for name, value in (defaults or {}).items():
         if f"{{{name}}}" in entry.method.path:
             parsed.parameters.setdefault(name, value)
@@ -99,6 +114,7 @@ def parse(entry: Entry, words: list[str], defaults: Mapping[str, str] | None = N
 def parse_options(method: MethodEntry, words: list[str], command: str = "") -> ParsedArguments:
     """Parse the options. Other words are added to ``positionals`` in order. Raises ``UsageFailure``."""
     parsed, rest = ParsedArguments(), list(words)
+    common: set[str] = set()
     while rest:
         word = rest.pop(0)
         if word == "--":
@@ -113,14 +129,17 @@ def parse_options(method: MethodEntry, words: list[str], command: str = "") -> P
         parameter = method.parameters.get(name) if name in _COMMON else method.parameter(name)
         if parameter is not None:
             value = text if equals else _value(method, name, rest, command)
-            _store_value(parsed, parameter, name, value)
+            _store_value(parsed, method, parameter, name, value, command)
             if name in _SWITCHES and parameter.type == "boolean":
                 parsed.presentation = _parse_common_option(parsed.presentation, name, value, [], command)
         else:
-            value_or_none = text if equals else None
+            value_or_none, before = text if equals else None, parsed.presentation
             parsed.presentation = _parse_common_option(
-                parsed.presentation, name, value_or_none, rest, command, method.parameters
+                before, name, value_or_none, rest, command, method.parameters
             )
+            if name in common and parsed.presentation != before:
+                raise _given_twice(f"--{name}", command)
+            common.add(name)
     return parsed
 
 
@@ -182,22 +201,38 @@ def _value(method: MethodEntry, name: str, rest: list[str], command: str) -> str
     return rest.pop(0)
 
 
-def _store_value(parsed: ParsedArguments, parameter: Parameter, name: str, value: str) -> None:
-    """Store the value of an option.
+def _store_value(
+    parsed: ParsedArguments, method: MethodEntry, parameter: Parameter, name: str, value: str, command: str
+) -> None:
+    """Store the value of an option. Lists and arrays collect the values of a repeated option.
 
-    Lists and arrays collect the values of a repeated option. Other types keep only the last value.
+    Raises ``UsageFailure`` if any other option has another value already.
     """
     if parameter.type == "boolean":
         value = "1" if value.lower() in _TRUE else "0" if value.lower() in _FALSE else value
     previous = parsed.parameters.get(name)
+    is_list = parameter.type == "string" and not parameter.enum and _LIST_ONLY_IN.get(name, "") in method.path
     if parameter.type == "array":
         parsed.parameters[name] = [*(previous if isinstance(previous, list) else []), value]
-    elif previous and name in _LISTS and parameter.type == "string":
-        parsed.parameters[name] = f"{previous},{value}"
-    elif previous and name == "env":
-        parsed.parameters[name] = f"{previous}\0{value}"
-    else:
+    elif previous is None or previous == value:
         parsed.parameters[name] = value
+    elif is_list and name in _SEPARATORS:
+        if name == "env":
+            _check_new_variable(str(previous), value, command)
+        parsed.parameters[name] = _SEPARATORS[name].join(filter(None, (str(previous), value)))
+    else:
+        raise _given_twice(f"--{name}", command)
+
+
+def _check_new_variable(earlier: str, variable: str, command: str) -> None:
+    name, equals, _ = variable.partition("=")
+    if equals and any(each != variable and each.startswith(f"{name}=") for each in earlier.split("\0")):
+        raise _given_twice(f"--env {name}", command)
+
+
+def _given_twice(option: str, command: str) -> UsageFailure:
+    """The message has no values, because they may be secrets."""
+    return UsageFailure(f"400 {option} is given twice with different values; give it once", command)
 
 
 def _parse_common_option(

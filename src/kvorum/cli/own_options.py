@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 
 from kvorum.cli.arguments import ParsedArguments
 from kvorum.cli.client import Client
+from kvorum.cli.failures import UsageFailure
 from kvorum.cli.table import Entry, Table
 from kvorum.core.paths import node_paths
 
@@ -114,6 +115,8 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
 def _prune(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
     keep_options = [f"keep-{period}" for period in ("all", *_KEEP)]
     rules = [f"{name}={parsed.parameters.pop(name)}" for name in keep_options if name in parsed.parameters]
+    if rules and "prune-backups" in parsed.parameters:
+        raise UsageFailure("400 give either --prune-backups or the --keep options, not both", entry.name)
     if rules:
         parsed.parameters["prune-backups"] = ",".join(rules)
     if parsed.parameters.pop("dry-run", "0") == "0":

@@ -19,6 +19,7 @@ from pydantic_core import ErrorDetails
 
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.core.list_parameters import LISTS
 from kvorum.interface.declare import Parameters
 from kvorum.interface.formats import InvalidSchedule, split_list
 
@@ -36,13 +37,6 @@ _PROPERTY_STRINGS = frozenset({
 """The ``key=value,…`` parameters that a GET returns as objects. A JSON body may send them back as objects."""
 _SEPARATORS = {"groups": ",", "registered-tags": ";"}
 """The parameters that are one text, but that a GET returns as arrays. A JSON body may send them as arrays."""
-_LISTS = frozenset({
-    "bridge_vids", "contact", "content", "content-dirs", "delete", "dow", "exitnodes", "group_classes",
-    "groups", "idlist", "mailto", "monhost", "nameserver", "nodes", "peers", "privs", "resources", "revert",
-    "roles", "rt-import", "searchdomain", "storage", "tags", "target-storage", "targetstorage", "tokens",
-    "user_classes", "users", "vms", "allow", "kvorum-allow",
-})  # fmt: skip
-"""The lists that some methods take as one text. Clients may also repeat them, once for each value."""
 MAX_PARAMETERS = 4096
 """The maximum number of parameters in a request. No method has this many.
 
@@ -147,7 +141,7 @@ class Decoder:
             field.alias or name for name, field in model.model_fields.items() if not field.is_required()
         } - _SELECTIONS
         # The 'content' of a storage is a list, but that of a file is not.
-        self._lists = _LISTS - {"content"} if "file" in model.model_fields else _LISTS
+        self._lists = LISTS - {"content"} if "file" in model.model_fields else LISTS
         self._has_delete = "delete" in model.model_fields
         none_by_default = {
             field.alias or name for name, field in model.model_fields.items() if field.default is None

@@ -33,11 +33,42 @@ def test_an_array_collects_its_values(table: Table) -> None:
     assert parsed(table, "set 100 --tags a --tags b")["tags"] == ["a", "b"]
 
 
-def test_the_last_of_several_values_counts_as_with_getopt(table: Table) -> None:
-    """The last value of a repeated option counts, because scripts append options to override earlier ones."""
-    assert parsed(table, "set 100 --name a --onboot --name b --onboot 0") == {
-        "node": "n1", "vmid": "100", "name": "b", "onboot": "0"
-    }  # fmt: skip
+def test_no_command_or_method_drops_a_repeated_option() -> None:
+    table = Table.load()
+    methods = [
+        table.entry(program, name).method for program in table.programs for name in table.names(program)
+    ]
+    for method in (*methods, *(table.method(*each) for each in table.templates())):
+        for family, parameter in method.parameters.items():
+            name = family.replace("[n]", "0")
+            first, second = ("0", "1") if parameter.type == "boolean" else ("first", "second")
+            assert parse_options(method, [f"--{name}={first}"] * 2).parameters[name] in (first, [first] * 2)
+            try:
+                value = parse_options(method, [f"--{name}={first}", f"--{name}={second}"]).parameters[name]
+            except UsageFailure as failure:
+                outcome = str(failure)
+                is_right = outcome == f"400 --{name} is given twice with different values; give it once"
+            else:
+                outcome, is_right = str(value), first in value and second in value
+            assert is_right, (method.path, name, outcome)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "qm set 100 --name a --Name b",
+        "qm set 100 --onboot --onboot 0",
+        "qm clone 100 101 --storage a --storage b",
+        "qm list --output-format json --output-format yaml",
+        "qm list --quiet --quiet 0",
+        "pct set 100 --env A=1 --env B=2 --env A=3",
+        "ha-manager crm-command node-maintenance enable n1 --enable 0",
+    ],
+)
+def test_two_values_for_one_setting_are_refused(line: str) -> None:
+    program, *words = line.split()
+    with pytest.raises(UsageFailure, match=r"given twice|sets 'enable' itself"):
+        parse(*Table.load().find(program, words), {"node": "n1"})
 
 
 def test_a_repeated_option_adds_to_a_list() -> None:
