@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.core.errors import PermissionDenied, Unreachable
+from kvorum.core.errors import KvorumError, PermissionDenied, Unreachable
+from kvorum.ha.settings.changes import read_status
 from kvorum.placement import offers
 
 LOCAL = "local:0.01,format=qcow2"
@@ -23,6 +24,35 @@ async def test_a_migration_by_ha_uses_the_replica_and_leaves_one_behind(three_no
     assert three_nodes.read(100) == 7
     (replica,) = three_nodes["n1"].images()
     assert "replica" in replica
+
+
+async def test_a_migration_by_ha_obeys_its_options(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0="shared:0.01,format=qcow2")
+    await three_nodes.manage(100)
+    await three_nodes.write(100, 7)
+    options = {"target": "n2", "online": True, "targetstorage": "shared:local"}
+    with pytest.raises(TaskFailed, match=r"198\.51\.100\.0/24"):
+        await three_nodes.run(
+            "POST", "/nodes/n1/qemu/100/migrate", options | {"migration_network": "198.51.100.0/24"}
+        )
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", options)
+    config = await three_nodes.call("GET", "/nodes/n2/qemu/100/config")
+    assert config["scsi0"].startswith("local:") and three_nodes.read(100) == 7
+
+
+async def test_a_start_fails_while_ha_is_disarmed_and_an_ignored_guest_takes_no_order(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100)
+    await three_nodes.manage(100)
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/status/stop")
+    await three_nodes.call("POST", "/cluster/ha/status/disarm-ha", {"resource-mode": "freeze"})
+    await until(lambda: read_status(three_nodes["n1"].store).disarm is not None)
+    with pytest.raises(TaskFailed, match="starts only when HA is armed"):
+        await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
+    await three_nodes.call("PUT", "/cluster/ha/resources/vm:100", {"state": "ignored"})
+    with pytest.raises(KvorumError, match="HA ignores vm:100"):
+        await three_nodes.call("POST", "/cluster/ha/resources/vm:100/migrate", {"node": "n2"})
 
 
 async def test_a_guest_fails_over_to_its_replica_and_the_returned_node_keeps_its_last_state(

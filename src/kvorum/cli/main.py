@@ -311,6 +311,10 @@ class _Run:
                 print(warning, file=sys.stderr)
             for warning in client.warnings:
                 print(f"WARN: {warning}", file=sys.stderr)
+        if entry.method.verb == "POST" and entry.method.path.startswith("/cluster/ha/resources/"):
+            from kvorum.cli.output.ha import check_move
+
+            check_move(answer)
         return 0
 
 

@@ -227,7 +227,7 @@ class ErrorCode(Enum):
     HA_NO_WATCHDOG = "Warning: HA can't use a node, because its watchdog does not work.", "node"
     STORAGE_HAS_GUESTS = "Warning: guests have volumes on the storage that is removed.", "storage"
     HA_NO_MAJORITY = "Warning: if the node fails, the others have no majority.", "node", "reason"
-    HA_STARTS_WHEN_ARMED = "Warning: HA is disarmed, and starts the guest only when it is armed.", "vmid"
+    HA_STARTS_WHEN_ARMED = "HA is disarmed, and starts the guest only when it is armed.", "vmid"
     NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"
     THIRD_VOTE_REMOVED = ("Warning: two nodes remain, and each needs the other for quorum.",)
     IMAGE_NOT_REFRESHED = "Warning: the launch uses a cached image, which may be outdated.", "image"

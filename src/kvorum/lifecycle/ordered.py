@@ -38,8 +38,11 @@ async def start_in_order(
     who: str,
     log: TaskLog,
     workers: int = WORKERS,
-) -> None:
-    """Start guests. Skips those that are running, and those that have moved to another node meanwhile."""
+) -> list[str]:
+    """Start guests. Skips those that are running, and those that have moved to another node meanwhile.
+
+    Returns the failures, as ``walk`` does.
+    """
 
     async def start(vmid: int, log: TaskLog) -> None:
         owner = manager.registry.owner(vmid)
@@ -53,7 +56,7 @@ async def start_in_order(
     startups = {vmid: _startup(manager, vmid) for vmid in vmids}
     if reason := why_shortened(startups):
         log.line(reason)
-    await walk_groups(groups(startups), workers, start, log, manager.label)
+    return await walk_groups(groups(startups), workers, start, log, manager.label)
 
 
 async def shut_down_in_order(
@@ -66,8 +69,8 @@ async def shut_down_in_order(
     *,
     timeout_s: int = SHUTDOWN_TIMEOUT_S,
     force: bool = True,
-) -> None:
-    """Shut down guests in reverse start order.
+) -> list[str]:
+    """Shut down guests in reverse start order. Returns the failures, as ``walk`` does.
 
     Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
     With ``force``, a guest that exceeds its limit is powered off.
@@ -96,14 +99,18 @@ async def shut_down_in_order(
                     return
 
     startups = {vmid: _startup(manager, vmid) for vmid in vmids}
-    action = _bounded_by_tenant(shut_down, startups, manager.label)
-    await walk_groups(backwards(startups), workers, action, log, manager.label)
+    failed_together: list[str] = []
+    action = _bounded_by_tenant(shut_down, startups, manager.label, failed_together)
+    return await walk_groups(backwards(startups), workers, action, log, manager.label) + failed_together
 
 
-def _bounded_by_tenant(shut_down: GuestAction, startups: Mapping[int, Startup], label: Label) -> GuestAction:
+def _bounded_by_tenant(
+    shut_down: GuestAction, startups: Mapping[int, Startup], label: Label, failures: list[str]
+) -> GuestAction:
     """Once a tenant's guests have taken ``TENANTS_DOWN_S``, the rest of them shut down together.
 
-    So the time limits of many guests don't add up, and none of them is cut short.
+    So the time limits of many guests don't add up, and none of them is cut short. ``failures`` gets
+    those of the guests that shut down together.
     """
     left, spent_s, counted_until = set(startups), dict[str, float](), dict[str, float]()
 
@@ -115,7 +122,7 @@ def _bounded_by_tenant(shut_down: GuestAction, startups: Mapping[int, Startup], 
             rest = sorted(other for other in left if startups[other].tenants & late)
             left.difference_update(rest)
             log.line(f"the guests of {min(late)} have taken {TENANTS_DOWN_S} s, so the rest stop together")
-            await walk(rest, len(rest), shut_down, log, label)
+            failures.extend(await walk(rest, len(rest), shut_down, log, label))
             return
         left.remove(vmid)
         try:
@@ -131,22 +138,26 @@ def _bounded_by_tenant(shut_down: GuestAction, startups: Mapping[int, Startup], 
 
 async def walk_groups(
     steps: Sequence[Group], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
-) -> None:
-    """Run ``action`` for each guest, one group after another."""
+) -> list[str]:
+    """Run ``action`` for each guest, one group after another. Returns the failures, as ``walk`` does."""
+    failures: list[str] = []
     for number, group in enumerate(steps):
-        await walk(group.vmids, workers, action, log, label)
+        failures += await walk(group.vmids, workers, action, log, label)
         if group.pause_s and number + 1 < len(steps):
             log.line(f"waiting {group.pause_s} s before the next guests")
             await clock.sleep(group.pause_s)
+    return failures
 
 
 async def walk(
     vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog, label: Label = GuestType.VM.label
-) -> None:
+) -> list[str]:
     """Call ``action`` for each guest. At most ``workers`` calls run at once.
 
-    A ``KvorumError`` from one call is logged as a warning. The other calls continue.
+    A ``KvorumError`` from one call is logged as a warning. The other calls continue. Returns these
+    warnings, each of which names its guest.
     """
+    failures: list[str] = []
     slots, done = asyncio.Semaphore(workers), 0
 
     async def run_action(vmid: int) -> None:
@@ -155,13 +166,15 @@ async def walk(
             try:
                 await action(vmid, log)
             except KvorumError as error:
-                log.warn(f"{label(vmid)}: {error}")
+                failures.append(f"{label(vmid)}: {error}")
+                log.warn(failures[-1])
         done += 1
         log.progress(done / len(vmids))
 
     async with asyncio.TaskGroup() as group:
         for vmid in vmids:
             group.create_task(run_action(vmid), name=f"guest {vmid}")
+    return failures
 
 
 def starts_at_boot(manager: GuestManager, vmid: int) -> bool:

@@ -18,6 +18,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.plain_text import listed
 from kvorum.core.recovery import Pending, Recovery
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import parse_drives
@@ -120,17 +121,23 @@ class Leftovers:
         If ``orphans`` is true, also removes the local volumes that Kvorum has made for guests that don't
         exist. Volumes on shared storages are kept, because they may belong to another cluster.
 
-        Logs each leftover that remains. If a removal fails, logs a warning.
+        Logs each leftover that remains. If a removal fails, raises ``KvorumError`` after the others.
         """
         self._manager.gate.check_quorum()
         await self._recovery.finish_now(log)
-        said = set[str]()
+        said, failed = set[str](), []
         for leftover in await self._find(log.warn):
             if leftover.kind == "orphan" and orphans:
-                await self._remove(leftover, log)
+                try:
+                    await self._remove(leftover, log)
+                except KvorumError as error:
+                    log.warn(f"'{leftover.volume}' can't be removed: {error}")
+                    failed.append(leftover.volume)
             elif leftover.why not in said:
                 said.add(leftover.why)
                 log.line(leftover.why)
+        if failed:
+            raise KvorumError(f"could not remove {listed(failed)}; the task's log says why")
 
     async def forget(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
         """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
@@ -145,12 +152,9 @@ class Leftovers:
         async with self._manager.gate.hold(operation):
             if self._manager.registry.owner(orphan.vmid) is not None:
                 return  # the guest has just been created
-            try:
-                volume = VolumeId.parse(orphan.volume)
-                if await self._storages.volumes.remove(volume, rules.named([Thing.of_volume(volume)])):
-                    log.line(f"removed '{orphan.volume}' of VM {orphan.vmid}, which does not exist")
-            except KvorumError as error:
-                log.warn(f"'{orphan.volume}' can't be removed: {error}")
+            volume = VolumeId.parse(orphan.volume)
+            if await self._storages.volumes.remove(volume, rules.named([Thing.of_volume(volume)])):
+                log.line(f"removed '{orphan.volume}' of VM {orphan.vmid}, which does not exist")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
         pending = await self._recovery.pending()

@@ -72,9 +72,9 @@ async def bulk(tmp_path: Path) -> AsyncIterator[Bulk]:
 
 
 async def test_boot_starts_the_onboot_guests_and_reports_failures(bulk: Bulk) -> None:
-    lines = await bulk.call("startall")
+    with pytest.raises(KvorumError, match=r"failed for 1 of 2 guests: VM 102: .*locked \(backup\)"):
+        await bulk.call("startall")
     assert bulk.running_vmids == [100]
-    assert any("102" in line and "locked (backup)" in line for line in lines), lines
     assert bulk.queued_work[-1].type == "startall"
 
 
@@ -132,9 +132,10 @@ class RefusingHa(Participant):
 
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bulk: Bulk) -> None:
     add_participant(bulk.services, RefusingHa())
-    lines = await bulk.call("startall", {"force": "1"})
+    await bulk.node.store.write("nodes/n1/qemu-server/103.conf", f"{SMALL}template: 1\n")  # type: ignore[attr-defined]
+    with pytest.raises(KvorumError, match="2 of 3 guests, first: VM 100: HA refuses to start vm:100"):
+        await bulk.call("startall", {"force": "1"})
     assert bulk.running_vmids == [101]
-    assert "VM 100: HA refuses to start vm:100" in lines
 
 
 async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bulk) -> None:

@@ -68,7 +68,7 @@ async def test_a_guest_that_ha_refuses_does_not_keep_the_others_running(
     await daemons.world.shared.write("nodes/n1/qemu-server/103.conf", SMALL)
     await daemons.bulk("start", {"vms": "100,103"})
     monkeypatch.setattr(daemons.ha, "take_over", refuse_100)
-    assert (await daemons.bulk("stopall", {"timeout": "0"}))[0].startswith("WARNINGS")
+    assert (await daemons.bulk("stopall", {"timeout": "0"}))[0].startswith("failed for 1 of 2 guests: VM 100")
     assert [guest.vmid for guest in daemons.world.nodes["n1"].manager.all_running()] == [100]
 
 
@@ -78,17 +78,18 @@ async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Dae
     for action, state in (("suspend", "paused"), ("start", "running")):
         await daemons.bulk(action, {"vms": "100"})
         assert daemons.states()[100] == state
-    assert (await daemons.bulk("migrate", {"vms": "100", "target": "n2"}))[0] == "WARNINGS: 1", "needs online"
+    assert "without --online" in (await daemons.bulk("migrate", {"vms": "100", "target": "n2"}))[0]
     assert daemons.ha.asked == []
 
 
-async def test_a_failing_guest_or_an_offline_node_gives_a_warning(daemons: Daemons) -> None:
+async def test_a_failing_guest_or_an_offline_node_fails_the_task_after_the_others(daemons: Daemons) -> None:
     hurry(100)
     daemons.away.add("n2")
     status, _ = await daemons.bulk("start", {"vms": "100,101"})
-    assert status == "WARNINGS: 1" and daemons.states()[100] == "running"
+    assert status.startswith("failed for 1 of 2 guests: VM 101") and daemons.states()[100] == "running"
     await daemons.world.shared.write("nodes/n1/qemu-server/103.conf", SMALL + "lock: backup\n")
-    assert (await daemons.bulk("start", {"vms": "103"}))[0] == "WARNINGS: 1"
+    assert "locked (backup)" in (await daemons.bulk("start", {"vms": "103"}))[0]
+    assert (await daemons.bulk("start", {"vms": "100"}))[0] == "OK", "a state that holds is a success"
 
 
 async def test_a_user_with_rights_on_one_guest_must_name_it(daemons: Daemons) -> None:

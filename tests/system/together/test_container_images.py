@@ -14,6 +14,7 @@ from three_nodes import Task, ThreeNodes, until
 
 from kvorum.container.templates import oci
 from kvorum.core.errors import KvorumError
+from kvorum.core.guest_errors import GuestError
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import Registry
 from kvorum.guests.status.crashes import Crash
@@ -101,6 +102,22 @@ async def test_a_container_without_a_record_keeps_its_values_and_can_go_back(clu
     await pct(cluster, "revert-image")
     assert {key: value for key, value in config(cluster).settings.items() if "unused" not in key} == before
     assert not cluster.runs_on(200)
+
+
+async def test_a_migration_by_ha_ends_with_the_start_on_the_target(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*arguments: object) -> None:
+        raise GuestError("Failed to exec")
+
+    await create(cluster, storage="shared")
+    await cluster.manage(200)
+    await cluster.call("PUT", "/cluster/ha/resources/ct:200", {"max_restart": 0, "max_relocate": 0})
+    await pct(cluster, "migrate", target="n2", restart=1)
+    assert cluster.runs_on(200) == "n2"
+    monkeypatch.setattr(ContainerRunner, "prepare", fail)
+    with pytest.raises(KvorumError, match=r"HA could not start ct:200: .*Failed to exec"):
+        await pct(cluster, "migrate", target="n3", restart=1)
 
 
 async def test_a_failure_or_a_power_cut_leaves_the_old_container(

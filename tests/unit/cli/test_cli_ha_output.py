@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
+from kvorum.cli.main import main
 from kvorum.cli.output import ha, plain, result_warnings
 from kvorum.cli.table import Table
 
@@ -49,7 +50,17 @@ def test_a_move_lists_dependent_guests_and_fails_for_blocking_ones() -> None:
     assert ha.move(answer, PRESENTATION) == "vm:101 moves to n2 too.\n"
     answer["blocking-resources"] = [{"sid": "vm:102", "cause": "resource-affinity"}]
     with pytest.raises(CommandFailure, match="vm:100 can't move to n2: vm:102 is there"):
-        ha.move(answer, PRESENTATION)
+        ha.check_move(answer)
+
+
+@pytest.mark.parametrize("more", [[], ["--quiet"], ["--output-format", "json"]])
+def test_a_blocked_move_fails_in_every_format(api, monkeypatch: pytest.MonkeyPatch, more: list[str]) -> None:
+    monkeypatch.setenv("KVORUM_ROOT", str(api.socket.parents[1]))
+    answer = {"sid": "100", "requested-node": "n2", "blocking-resources": [{"sid": "vm:102"}]}
+    api.answer("POST /cluster/ha/resources/100/migrate", answer)
+    assert main("ha-manager", ["migrate", "100", "n2", *more]) == 255
+    assert main("pvesh", ["create", "/cluster/ha/resources/100/migrate", "--node", "n2", *more]) == 255
+    assert len(api.requests) == 2
 
 
 def test_warnings_of_an_added_resource_are_printed_apart_from_the_output() -> None:

@@ -12,6 +12,7 @@ import pytest
 from guests_world import Lines, MemoryStore, Node
 from skips import needs_qemu
 
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -131,6 +132,16 @@ async def test_volumes_of_nonexistent_guests_are_removed_only_on_request(world: 
     assert len(world.images) == 3 and "qm disk rescan --vmid 100" in world.log.text
     await world.leftovers.clean(world.log, orphans=True)
     assert await world.kinds() == [("unnamed", unnamed)]
+
+
+async def test_a_clean_up_fails_if_a_volume_stays(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*arguments: object) -> bool:
+        raise KvorumError("the disk is read-only")
+
+    first, second = await world.volume(103, 0), await world.volume(104, 0)
+    monkeypatch.setattr(world.node.storages.volumes, "remove", refuse)
+    with pytest.raises(KvorumError, match=f"could not remove {first} and {second}"):
+        await world.leftovers.clean(world.log, orphans=True)
 
 
 async def test_a_hibernated_guest_is_not_a_leftover(world: World) -> None:

@@ -529,6 +529,12 @@ async def test_a_fence_device_is_set_listed_and_removed_with_its_password(api: A
         await api("POST", "/kvorum/cluster/ha/fence-test", node="n3")
 
 
+async def test_a_fence_test_fails_with_its_device(api: Api) -> None:
+    await api("PUT", f"{FENCE}/bmc", node="n3", agent="fence_not_installed")
+    with pytest.raises(KvorumError, match=r"Fence device 'bmc' has failed its test: .*fence_not_installed"):
+        await api("POST", "/kvorum/cluster/ha/fence-test", node="n3")
+
+
 async def test_an_empty_value_removes_a_setting_of_a_fence_device(api: Api) -> None:
     await api("PUT", f"{FENCE}/bmc", node="n3", agent="fence_ipmilan", options="ip=192.0.2.3", comment="old")
     await api("PUT", f"{FENCE}/bmc", comment="")

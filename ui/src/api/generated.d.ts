@@ -1674,13 +1674,7 @@ export interface Answers {
   "DELETE /kvorum/cluster/ha/fence-devices/{}": { data: null };
   "PUT /kvorum/cluster/ha/fence-devices/{}": { data: null };
   "POST /kvorum/cluster/ha/fence-test": {
-    data: Array<{
-      device: string;
-      agent: string;
-      level: number;
-      power?: string;
-      error?: string;
-    }>;
+    data: Array<{ device: string; agent: string; level: number; power: string }>;
   };
   "POST /kvorum/cluster/ha/maintenance": { data: null };
   "GET /kvorum/cluster/ha/outlook": {

@@ -13,6 +13,7 @@ from pydantic import Field
 from kvorum.backup.places.model import Copy, Place
 from kvorum.backup.places.pruner import Pruner
 from kvorum.core.errors import ParameterError
+from kvorum.core.plain_text import listed
 from kvorum.interface import (
     Command,
     Context,
@@ -93,6 +94,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
+        failed = []
         for row, expired in await _marked(ctx, p, rules, rights.BACKUP):
             if expired is not None and pruner.is_being_read(expired[0]):
                 log.line(f"{'keep':<9} {row['volid']} (its files are being read)")
@@ -103,7 +105,10 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
                     await pruner.remove(*expired)
             except StorageError as error:
                 log.warn(f"could not remove '{row['volid']}': {error}")
+                failed.append(row["volid"])
         await pruner.reclaim(Place(p.storage, ctx.store.node), log)
+        if failed:
+            raise StorageError(f"could not remove {listed(failed)}; the task's log says why")
 
     return Work("prunebackups", p.storage, run)
 

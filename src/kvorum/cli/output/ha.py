@@ -107,17 +107,20 @@ def _cell(value: object) -> str:
     return str(int(value)) if isinstance(value, bool) else str(value)
 
 
-def move(value: object, presentation: Presentation) -> str:
-    """``ha-manager migrate`` and ``relocate``: lists the other guests that move along with the given one.
-
-    Raises ``CommandFailure`` if the target node has a guest that must stay apart from the given one.
-    """
+def check_move(value: object) -> None:
+    """Raise ``CommandFailure`` if a move's target has a guest that must stay apart from the moving one."""
     row = value if isinstance(value, dict) else {}
     sid, node = row.get("sid"), row.get("requested-node")
     if blocking := [str(resource.get("sid")) for resource in row.get("blocking-resources", ())]:
         raise CommandFailure(
             f"{sid} can't move to {node}: {', '.join(blocking)} is there, and a rule keeps them apart."
         )
+
+
+def move(value: object, presentation: Presentation) -> str:
+    """``ha-manager migrate`` and ``relocate``: lists the other guests that move along with the given one."""
+    row = value if isinstance(value, dict) else {}
+    node = row.get("requested-node")
     return "".join(f"{resource} moves to {node} too.\n" for resource in row.get("comigrated-resources", ()))
 
 

@@ -216,6 +216,8 @@ class Operation:
     """Whether a shutdown switches the guest off after its time limit."""
     target: str = ""
     """The target node of a migration."""
+    storages: Mapping[str, str] = field(default_factory=dict)
+    """Maps a storage to the one that receives its disks in a migration."""
     purge: bool = False
     """Whether destroying the guest also removes its HA resource and its jobs."""
     drives: Mapping[str, str] = field(default_factory=dict)

@@ -133,9 +133,11 @@ class FitFacts:
         target = Node(node, cluster.offer(node), replica, snapshots)
         return judge(guest, target, Way.FAILOVER)
 
-    def move_obstacle(self, vmid: int, file: File, node: str, *, live: bool) -> str:
+    def move_obstacle(
+        self, vmid: int, file: File, node: str, storages: Mapping[str, str], *, live: bool
+    ) -> str:
         """Returns a sentence that says why a migration to ``node`` would certainly be refused, or ""."""
-        verdict = self._migration(vmid, file, node, Way.LIVE if live else Way.OFFLINE)
+        verdict = self._migration(vmid, file, node, Way.LIVE if live else Way.OFFLINE, storages)
         return next((found.sentence for found in verdict.obstacles if found.code not in _GUESSED), "")
 
     def start_obstacle(self, vmid: int, file: File, node: str) -> str:
@@ -157,9 +159,11 @@ class FitFacts:
                     return found
         return Finding()
 
-    def _migration(self, vmid: int, file: File, node: str, way: Way) -> Verdict:
+    def _migration(
+        self, vmid: int, file: File, node: str, way: Way, storages: Mapping[str, str] | None = None
+    ) -> Verdict:
         cluster = self.cluster()
-        target = Node(node, cluster.offer(node))
+        target = Node(node, cluster.offer(node), storages=storages or {})
         return judge(self._guest.of((vmid, file, cluster)), target, way)
 
     def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Mapping
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 from pydantic import Field
 
@@ -129,9 +129,8 @@ class Tested(TypedDict):
     device: str
     agent: str
     level: int
-    power: NotRequired[str]
-    """The node's power state, ``on`` or ``off``. Missing if the test failed."""
-    error: NotRequired[str]
+    power: str
+    """The node's power state, ``on`` or ``off``."""
 
 
 @method("GET", _PATH, permission=AUDIT, commands=(Command("ha-manager fence-list", output="table"),))
@@ -242,7 +241,9 @@ async def remove_device(ctx: Context, p: DevicePath) -> None:
     commands=(Command("ha-manager fence-test", "node", output="table"),),
 )  # fmt: skip
 async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
-    """Test a node's fence devices by reading the node's power state. The node is not switched on or off."""
+    """Test a node's fence devices by reading the node's power state. The node is not switched on or off.
+    The test fails if a device fails.
+    """
     store = ctx.store
     node_devices = [device for level in devices_of(store, p.node) for device in level]
     problems = [str(problem) for problem in fence_devices(read_file(store, FENCING)).problems]
@@ -251,15 +252,17 @@ async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
             " ".join([f"Node '{p.node}' has no fence device: see 'ha-manager fence-set'.", *problems])
         )
 
-    async def test_device(device: FenceDevice) -> Tested:
-        result = Tested(device=device.id, agent=device.agent, level=device.level)
+    async def test_device(device: FenceDevice) -> Tested | str:
         try:
-            result["power"] = await power_state(store, device)
+            power = await power_state(store, device)
         except KvorumError as error:
-            result["error"] = str(error)
-        return result
+            return f"Fence device '{device.id}' has failed its test: {error}"
+        return Tested(device=device.id, agent=device.agent, level=device.level, power=power)
 
-    return list(await asyncio.gather(*map(test_device, node_devices)))
+    results = await asyncio.gather(*map(test_device, node_devices))
+    if failures := [each for each in results if isinstance(each, str)]:
+        raise KvorumError("\n".join(failures))
+    return [each for each in results if not isinstance(each, str)]
 
 
 @method(

@@ -14,9 +14,10 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, check_node
 from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.methods.models import CHANGE, ResourcePath, resolved
-from kvorum.ha.model import Disarm, Move, State, Stop, vmid_of
+from kvorum.ha.model import Disarm, Move, Request, State, Stop, vmid_of
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.requests.moves import ask_to_move
+from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import queue_order, read, require_armed
 from kvorum.ha.status.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
@@ -111,8 +112,7 @@ async def relocate(ctx: Context, p: Target) -> Moving:
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> None:
     """Ask HA to shut a guest down and keep it off. Its requested state becomes 'stopped'."""
-    sid = resolved(ctx.store, p.sid)
-    read(ctx.store).resources.find(sid)
+    sid = _obeying(ctx, p.sid)
     require_daemons(ctx.store)
     require_armed(ctx.store, f"stop {sid}")
     await queue_order(ctx.store, ResourceOrder(sid, Stop(p.timeout)), who=ctx.identity.name)
@@ -166,6 +166,17 @@ async def arm(ctx: Context, p: NoParameters) -> None:
     await queue_order(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
+def _obeying(ctx: Context, name: str) -> str:
+    """Returns a resource's id. Raises ``KvorumError`` if it is unknown, or if HA would drop its orders."""
+    sid, file = resolved(ctx.store, name), read(ctx.store).resources
+    file.find(sid)
+    if (resource := config.resources(file).entries.get(sid)) and resource.request is Request.IGNORED:
+        raise Conflict(
+            f"HA ignores {sid}. Use qm or pct for it, or run: ha-manager set {sid} --state started"
+        )
+    return sid
+
+
 def _staying(prospects: Prospects, node: str) -> list[str]:
     """Returns a warning for each started guest that a maintenance won't move off the node."""
     return [
@@ -199,8 +210,7 @@ async def _move(ctx: Context, p: Target, state: State) -> Moving:
     blocking resources.
     """
     check_node(p.node, ctx.store.membership.nodes)
-    sid = resolved(ctx.store, p.sid)
-    read(ctx.store).resources.find(sid)
+    sid = _obeying(ctx, p.sid)
     require_daemons(ctx.store)
     require_armed(ctx.store, f"move {sid}")
     affected = await ask_to_move(ctx.store, sid, Move(state, p.node), who=ctx.identity.name)

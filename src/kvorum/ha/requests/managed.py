@@ -13,13 +13,16 @@ from collections.abc import Callable, Collection
 
 from kvorum.cluster.fencing import Fencing
 from kvorum.core import clock
-from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import result, step
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import Registry
+from kvorum.guests.status.statistics import KEY as RECORDS
+from kvorum.guests.status.statistics import read_records
 from kvorum.ha.agent import Action
 from kvorum.ha.manager.orders import RecoveredOrder, ResourceOrder, render_order
 from kvorum.ha.model import (
@@ -33,11 +36,12 @@ from kvorum.ha.model import (
     label_of,
     sid_in,
     sid_of,
+    type_of,
     vmid_of,
 )
 from kvorum.ha.requests.followers import Follower, Followers
 from kvorum.ha.requests.moves import ask_to_move, refuse_in_error
-from kvorum.ha.requests.outcome import Progress, is_done
+from kvorum.ha.requests.outcome import Progress, gave_up, is_done
 from kvorum.ha.settings.changes import (
     COMMANDS,
     Draft,
@@ -142,9 +146,12 @@ class ManagedGuests(Participant, Fencing):
             log.line(step(f"Requesting HA {command} for {label}", shown=f"asking HA to {verb} {label}"))
             if tries_again:
                 await self._forget_failed_starts(sid, operation.who)
+            restarts = kind is Kind.MIGRATE and type_of(sid) is GuestType.CONTAINER and self._runs_here(vmid)
             with self._followers.follow(sid, log) as follower:
                 order = await self._submit_request(operation, log)
                 await self._wait(follower, action, operation, order)
+                if restarts:
+                    await self._wait_for_restart(follower)
 
         return Work(f"ha{command}", str(vmid), run)
 
@@ -268,7 +275,7 @@ class ManagedGuests(Participant, Fencing):
             return None
         if operation.kind is Kind.MIGRATE:
             order = Move(State.MIGRATE, operation.target)
-            move = await ask_to_move(store, sid, order, who=who)
+            move = await ask_to_move(store, sid, order, who=who, storages=operation.storages)
             if move.blocking:
                 raise KvorumError(move.refusal).because(
                     ErrorCode.HA_CANNOT_MOVE, vmid=operation.vmid, node=operation.target
@@ -301,10 +308,7 @@ class ManagedGuests(Participant, Fencing):
                 return True
             if record.disarm is not None and action is Action.START and not is_arm_pending(store):
                 text = f"HA is disarmed, so {label} starts only when HA is armed"
-                follower.log.warn(
-                    CodedWarning(text, ErrorCode.HA_STARTS_WHEN_ARMED.cause(vmid=operation.vmid))
-                )
-                return True
+                raise KvorumError(text).because(ErrorCode.HA_STARTS_WHEN_ARMED, vmid=operation.vmid)
             if earlier_hooks & running_hooks(operation.vmid) and clock.now() > hook_deadline:
                 follower.log.warn("HA carries out the request after the guest's hookscript has ended")
                 return True
@@ -316,6 +320,27 @@ class ManagedGuests(Participant, Fencing):
 
         # No event signals that a guest has started.
         await until(is_over, on=[store.on_files("ha"), follower.changed.watch], every_s=1.0)
+
+    async def _wait_for_restart(self, follower: Follower) -> None:
+        """Wait until HA has started a container that it has moved. Raises ``KvorumError`` if HA can't.
+
+        The manager's record does not tell, because a guest that ran before a move counts as running.
+        """
+        store, vmid = self._store, vmid_of(follower.sid)
+
+        def is_over() -> bool:
+            progress = self._progress(follower, read_status(store), None)
+            if progress.requested is not Request.STARTED or progress.status is None:
+                return True
+            if progress.status.state is State.ERROR:
+                raise gave_up(progress, "start")
+            there = read_records(store, node := progress.status.node).get(node, ())
+            return any(each.vmid == vmid and each.status == "running" for each in there)
+
+        try:
+            await until(is_over, on=[store.on_files("ha"), store.on_published(RECORDS)], within_s=IDLE_S)
+        except TimeoutError:
+            raise self._no_progress(follower.sid) from None
 
     def _progress(self, follower: Follower, record: ManagerStatus, order: ResourceOrder | None) -> Progress:
         store, sid = self._store, follower.sid

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -52,8 +53,12 @@ def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerS
     return Affected(sid, target, tuple(blocking), tuple(along))
 
 
-async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affected:
+async def ask_to_move(
+    store: Store, sid: str, move: Move, *, who: str, storages: Mapping[str, str] | None = None
+) -> Affected:
     """Ask HA to move the resource ``sid``, unless another resource blocks the move.
+
+    ``storages`` says where the resource's disks go, as in ``Operation``.
 
     Returns the other resources that the move affects. Raises ``KvorumError`` if the move is certain to fail,
     and the errors of ``Store.transact``.
@@ -69,7 +74,7 @@ async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affect
     _check_target(store, sid, move.target, record)
     for member in (sid, *affected.companions):
         _check_rule(rules, member, move.target)
-        _check_fit(facts, member, move, record)
+        _check_fit(facts, member, move, record, (storages or {}) if member == sid else {})
     await queue_order(store, ResourceOrder(sid, move), who=who)
     return replace(affected, caution=_moves_back(facts, files, rules, record, sid, move.target))
 
@@ -110,7 +115,9 @@ def _check_rule(rules: Constraints, sid: str, target: str) -> None:
         ).because(ErrorCode.HA_CANNOT_MOVE, vmid=vmid_of(sid), node=target)
 
 
-def _check_fit(facts: GuestFacts, sid: str, move: Move, record: ManagerStatus) -> None:
+def _check_fit(
+    facts: GuestFacts, sid: str, move: Move, record: ManagerStatus, storages: Mapping[str, str]
+) -> None:
     """Raise ``KvorumError`` if the target is known to refuse the guest, or could not start it again."""
     status = record.resources.get(sid)
     runs = status is not None and status.running and status.state is State.STARTED
@@ -118,7 +125,7 @@ def _check_fit(facts: GuestFacts, sid: str, move: Move, record: ManagerStatus) -
         if node == move.target:
             return
         live = runs and move.state is State.MIGRATE
-        obstacle = facts.fits.move_obstacle(vmid_of(sid), file, move.target, live=live)
+        obstacle = facts.fits.move_obstacle(vmid_of(sid), file, move.target, storages, live=live)
         if runs and not live:
             obstacle = obstacle or facts.fits.start_obstacle(vmid_of(sid), file, move.target)
         if obstacle:

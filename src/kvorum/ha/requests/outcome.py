@@ -58,7 +58,7 @@ def is_done(action: Action, target: str, progress: Progress) -> bool:
 
 def _has_started(progress: Progress, status: Status) -> bool:
     if status.state is State.ERROR:
-        raise _gave_up(progress, "start")
+        raise gave_up(progress, "start")
     if progress.requested is not Request.STARTED:
         raise KvorumError(f"{progress.sid} was not started, because somebody has asked HA to stop it")
     if _has_succeeded(progress, Action.START):  # a guest may switch itself off at once, again and again
@@ -70,7 +70,7 @@ def _has_started(progress: Progress, status: Status) -> bool:
 def _has_stopped(progress: Progress, status: Status) -> bool:
     is_off_here = status.node == progress.node and not progress.runs_here
     if status.state is State.ERROR and not is_off_here:
-        raise _gave_up(progress, "stop")
+        raise gave_up(progress, "stop")
     if progress.requested is not Request.STARTED:
         if status.state in (State.ERROR, State.FREEZE):  # HA won't record a stop in these states
             return is_off_here
@@ -109,7 +109,8 @@ def _has_succeeded(progress: Progress, action: Action) -> bool:
     return any(job.action is action and failed is None for job, failed in progress.ended)
 
 
-def _gave_up(progress: Progress, verb: str) -> KvorumError:
+def gave_up(progress: Progress, verb: str) -> KvorumError:
+    """Returns the error for a resource in the state ``error``, which HA could not start or stop."""
     failed = progress.reported or next((bad for _, bad in reversed(progress.ended) if bad), None)
     reason = failed.reason if failed else "see the log of its task"
     if verb == "start" and progress.status is not None and progress.status.could_not_start:

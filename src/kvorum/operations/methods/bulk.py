@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 
 from pydantic import Field
 
 from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.task_lines import Mark, mark_of, marked
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
@@ -106,20 +107,19 @@ class StopAll(_NodeSelection):
 async def start_all(ctx: Context, p: StartAll) -> Work:
     """Start a node's guests in their start order, by default only those with ``onboot``."""
     manager = ctx.service(GuestManager)
-    ignore_onboot = p.force or p.vms is not None
     selected = [
         vmid
         for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt")
-        if ignore_onboot or starts_at_boot(manager, vmid)
+        if p.vms is not None or starts_at_boot(manager, vmid) or (p.force and not _is_template(manager, vmid))
     ]
     stopped = [vmid for vmid in selected if manager.running(vmid) is None]
 
     workers = p.max_workers or WORKERS
 
-    async def run(log: TaskLog) -> None:
-        await start_in_order(manager, stopped, Origin.BULK, ctx.identity.name, log, workers)
+    async def run(log: TaskLog) -> list[str]:
+        return await start_in_order(manager, stopped, Origin.BULK, ctx.identity.name, log, workers)
 
-    return Work("startall", "", run, result=processed(stopped))
+    return bulk_work("startall", stopped, run)
 
 
 @method(
@@ -140,13 +140,13 @@ async def stop_all(ctx: Context, p: StopAll) -> Work:
         if manager.running(vmid) is not None or power.awaits_restart(manager, vmid)
     ]
 
-    async def run(log: TaskLog) -> None:
+    async def run(log: TaskLog) -> list[str]:
         workers, who = p.max_workers or WORKERS, ctx.identity.name
-        await shut_down_in_order(
+        return await shut_down_in_order(
             manager, running, Origin.BULK, who, log, workers, timeout_s=p.timeout, force=p.force_stop
         )
 
-    return Work("stopall", "", run, result=processed(running))
+    return bulk_work("stopall", running, run)
 
 
 @method(
@@ -163,7 +163,11 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
             log
         )
 
-    return _work("suspendall", running, p.max_workers, suspend)
+    return bulk_work(
+        "suspendall",
+        running,
+        lambda log: walk(running, p.max_workers or WORKERS, suspend, log, manager.label),
+    )
 
 
 @method(
@@ -177,19 +181,25 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
 )
 async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     """Move a node's guests to another node. Running guests keep running."""
-    migrations, who = ctx.service(Migrations), ctx.identity.name
+    manager, migrations, who = ctx.service(GuestManager), ctx.service(Migrations), ctx.identity.name
     local_vmids = _selected_vmids(ctx, p, "VM.Migrate")
     if p.target == ctx.store.node:
         raise ParameterError({"target": f"the guests are already on node '{p.target}'; choose another node"})
     check_online(ctx, p.target)
 
     async def migrate(vmid: int, log: TaskLog) -> None:
-        label = ctx.service(GuestManager).label(vmid)
+        label = manager.label(vmid)
+        if manager.registry.owner(vmid) == p.target:  # a rule of HA may have moved it with another guest
+            log.line(f"{label} is on node '{p.target}' already")
+            return
         log.line(f"Migrating {label} to node '{p.target}'")
         request = MigrationRequest(vmid, p.target, Origin.BULK, who, with_local_disks=p.with_local_disks)
         await migrations.submit(request).run(_GuestLog(label, log))
 
-    return _work("migrateall", local_vmids, p.max_workers or p.maxworkers or 1, migrate)
+    workers = p.max_workers or p.maxworkers or 1
+    return bulk_work(
+        "migrateall", local_vmids, lambda log: walk(local_vmids, workers, migrate, log, manager.label)
+    )
 
 
 class _GuestLog:
@@ -248,12 +258,19 @@ def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -
         ctx.require(path, privilege)
 
 
-def processed(vmids: Sequence[int]) -> str:
-    """Returns the result of a bulk action. It claims no success, because a guest's failure is a warning."""
-    return f"processed {len(vmids)} guest{'s' * (len(vmids) != 1)}"
+def _is_template(manager: GuestManager, vmid: int) -> bool:
+    with contextlib.suppress(KvorumError):  # the start then reports the error
+        return manager.registry.config(vmid).template
+    return False
 
 
-def _work(
-    type: str, vmids: Sequence[int], workers: int | None, action: Callable[[int, TaskLog], Awaitable[None]]
-) -> Work:
-    return Work(type, "", lambda log: walk(vmids, workers or WORKERS, action, log), result=processed(vmids))
+def bulk_work(type: str, vmids: Sequence[int], walk_all: Callable[[TaskLog], Awaitable[list[str]]]) -> Work:
+    """Returns a bulk action's task. It tries all guests, and then fails if ``walk_all`` returns failures."""
+    guests = f"{len(vmids)} guest{'s' * (len(vmids) != 1)}"
+
+    async def run(log: TaskLog) -> None:
+        if failures := await walk_all(log):
+            first = ", first" * (len(failures) > 1)
+            raise KvorumError(f"failed for {len(failures)} of {guests}{first}: {failures[0]}")
+
+    return Work(type, "", run, result=f"processed {guests}")

@@ -40,7 +40,7 @@ from kvorum.interface import (
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.ordered import walk
-from kvorum.operations.methods.bulk import SelectedGuests, check_online, processed, require_all_named
+from kvorum.operations.methods.bulk import SelectedGuests, bulk_work, check_online, require_all_named
 from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.operations.parameters import GuestPath
 from kvorum.operations.vm.hibernate.hibernation import Hibernator
@@ -88,7 +88,7 @@ class BulkSuspend(_Bulk):
 class BulkMigrate(_Bulk):
     target: NodeName = Field(description="The node that the guests move to. It must be online.")
     online: Boolean = Field(
-        False, description="Migrate running guests while they run. Without this, they stay where they are."
+        False, description="Migrate running guests while they run. Without this, they are refused."
     )
     with_local_disks: Boolean = Field(
         False,
@@ -193,7 +193,7 @@ def _guest_work(ctx: Context, p: GuestTaskParameters) -> Work:
             return power.submit(manager, operation(Kind.START))
         case "shutdown":
             return power.submit(manager, operation(Kind.SHUTDOWN, timeout=p.timeout, force=p.force_stop))
-        case "suspend" if p.to_disk:
+        case "suspend" if p.to_disk and running is not None:
             return ctx.service(Hibernator).submit(operation(Kind.HIBERNATE), p.statestorage)
         case "suspend":
             return power.submit(manager, operation(Kind.SUSPEND))
@@ -256,6 +256,8 @@ def _work(
         node = owners(store.guests()).get(vmid)
         if node is None:
             raise KvorumError("it no longer exists")
+        if node == target:  # a rule of HA may have moved it with another guest
+            return
         request = {"action": action, "user": user, **parameters}
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
         upid = str(await peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
@@ -266,13 +268,13 @@ def _work(
             )
         )
         status = await wait_for_task(peers, node, upid)
-        if status != OK:
+        if status.startswith("WARNINGS"):
+            log.warn(f"{label(vmid)}: its task has ended with warnings; see {upid}")
+        elif status != OK:
             raise KvorumError(status)
 
     max_workers = p.max_workers or p.maxworkers or workers
-    return Work(
-        f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log, label), result=processed(vmids)
-    )
+    return bulk_work(f"bulk{action}", vmids, lambda log: walk(vmids, max_workers, guest, log, label))
 
 
 def _should_include(record: GuestRecord | None, wanted_status: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from kvorum.core.errors import check_node
@@ -49,11 +49,15 @@ class Migrations:
         self._restarts = restarts
         self._services = services
         self._manager = services.manager
+        self._with_ha: list[MigrationRequest] = []
+        """The users' requests that wait for HA. Its order has only the target, and returns to this node."""
 
     def submit(self, request: MigrationRequest) -> Work:
         """Returns the task that migrates the guest, or that asks HA to do so. Raises ``KvorumError``."""
         manager, vmid, target = self._manager, request.vmid, request.target
         manager.gate.check_quorum()
+        if request.origin is Origin.HA:
+            request = self._as_asked(request)
         options = self.options(request)
         type = manager.type_of(vmid)
         label, option = type.label(vmid), "--online" if type is GuestType.VM else "--restart"
@@ -72,9 +76,24 @@ class Migrations:
             else:
                 await source.Migration(self._services, options, log).run()
 
-        return manager.gate.submit(
-            options.operation, Work("qmigrate" if type is GuestType.VM else "vzmigrate", str(vmid), run)
-        )
+        own = Work("qmigrate" if type is GuestType.VM else "vzmigrate", str(vmid), run)
+        work = manager.gate.submit(options.operation, own)
+
+        async def wait_for_ha(log: TaskLog) -> None:
+            self._with_ha.append(request)
+            try:
+                await work.run(log)
+            finally:
+                self._with_ha.remove(request)
+
+        return work if work.type == own.type else replace(work, run=wait_for_ha)
+
+    def _as_asked(self, order: MigrationRequest) -> MigrationRequest:
+        """Returns HA's request with the options of the user who waits for it, if there is one."""
+        for asked in self._with_ha:
+            if (asked.vmid, asked.target) == (order.vmid, order.target):
+                return replace(asked, origin=order.origin, who=order.who, online=True, with_local_disks=True)
+        return order
 
     def options(self, request: MigrationRequest) -> MigrationOptions:
         """Complete a request with the options of the cluster and of the storages. Raises ``KvorumError``."""

@@ -38,7 +38,15 @@ class MigrationOptions:
     def operation(self) -> Operation:
         """The migration as the gate sees it."""
         detail = f"migrate to {self.target}"
-        return Operation(Kind.MIGRATE, self.vmid, self.origin, detail, who=self.who, target=self.target)
+        return Operation(
+            Kind.MIGRATE,
+            self.vmid,
+            self.origin,
+            detail,
+            who=self.who,
+            target=self.target,
+            storages=self.storages or {},
+        )
 
     def storage(self, source: str, *, shared: bool = False) -> str:
         """Returns the target node's storage for disks that are now on the storage named ``source``."""

@@ -42,7 +42,7 @@ class MigrateParameters(ContainerPath):
         alias="target-storage",
         description=(
             "The storage for local volumes on the target node, or a mapping of storages as SOURCE:TARGET "
-            "pairs, separated by commas. Ignored for HA-managed containers."
+            "pairs, separated by commas."
         ),
     )
     bwlimit: float | None = Field(

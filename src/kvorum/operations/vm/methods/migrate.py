@@ -49,7 +49,7 @@ class MigrateParameters(VmPath):
         None,
         description=(
             "The storage for local disks on the target node, or a mapping of storages as SOURCE:TARGET "
-            "pairs, separated by commas. Ignored for HA-managed VMs."
+            "pairs, separated by commas."
         ),
     )
     bwlimit: int | None = Field(
@@ -57,7 +57,7 @@ class MigrateParameters(VmPath):
         ge=0,
         description=(
             "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
-            "privileged users can exceed the configured limit. Ignored for HA-managed VMs."
+            "privileged users can exceed the configured limit."
         ),
     )
     force: Boolean = Field(False, description="Has no effect.")
@@ -65,14 +65,14 @@ class MigrateParameters(VmPath):
         None,
         description=(
             "The network (CIDR) over which memory and disks are sent. Default: the network in the cluster's "
-            "option 'migration'. Ignored for HA-managed VMs."
+            "option 'migration'."
         ),
     )
     migration_type: Literal["secure", "insecure"] | None = Field(
         None,
         description=(
             "'insecure' sends the memory without encryption, which is faster. Use it only on private "
-            "networks. Ignored for HA-managed VMs."
+            "networks."
         ),
     )
     with_conntrack_state: Boolean = Field(
