@@ -125,11 +125,12 @@ class Cluster:
 
         A guest with a disk skips network boot, which would take five seconds of processor time.
         """
-        memory = () if "--memory" in settings else ("--memory", "64")
         disk = next((word[2:] for word in settings if word in ("--scsi0", "--virtio0")), "")
         networked = "--net0" in settings and "--boot" not in settings
         boot = ("--boot", f"order={disk}") if networked and disk else ()
-        self.run_ok(node, "qm", "create", str(vmid), *memory, *boot, "--vga", "none", *settings)
+        self.run_ok(
+            node, "qm", "create", str(vmid), *overridden("--memory", "64", *boot, "--vga", "none", *settings)
+        )
 
     def status(self, node: str, vmid: int) -> str:
         """Returns the state that ``qm status`` prints."""
@@ -269,3 +270,9 @@ def _links(lab: Lab, node: str) -> list[str]:
 
 GuestFactory = Callable[..., int]
 """The type of the fixture ``guest``, which creates a guest for one test and returns its id."""
+
+
+def overridden(*words: str) -> list[str]:
+    """Returns a command's options without the pairs that a later one replaces, such as defaults."""
+    replaced = {i for i, word in enumerate(words) if word.startswith("--") and word in words[i + 1 :]}
+    return [word for i, word in enumerate(words) if not replaced & {i, i - 1}]

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from lab_cluster import Cluster
+from lab_cluster import Cluster, overridden
 
 NODE = "n1"
 GATEWAY = "198.18.12.1"
@@ -93,7 +93,11 @@ def created(cluster: Cluster, template: Path, *settings: str, gib: float = 0.5) 
     """Yields a stopped container with an address on vmbr0. Its destruction must leave nothing."""
     container = reserved(cluster)
     card = f"name=eth0,bridge=vmbr0,ip={container.address}/24,gw={GATEWAY}"
-    container.pct("create", offered(cluster, template), "--rootfs", f"local:{gib}", "--net0", card, *settings)
+    container.pct(
+        "create",
+        offered(cluster, template),
+        *overridden("--rootfs", f"local:{gib}", "--net0", card, *settings),
+    )
     try:
         yield container
     finally:

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
+from lab_cluster import overridden
+
 from kvorum.lab import Lab, image, templates
 from kvorum.lab.guest.disk import BOOT_OFFSET_BYTES
 from kvorum.lab.guest.ring import address_of
@@ -109,11 +111,12 @@ class Server:
     def create_guest(self, vmid: int, *settings: str, disk: str = "local:0.0157,format=qcow2") -> Guest:
         """Creates the test guest, with a card on vmbr0 and a small disk for its numbers."""
         guest = Guest(self.lab, vmid)
-        self.run(
-            *("qm", "create", str(vmid), "--memory", "160", "--vga", "none", "--serial0", "socket"),
+        options = overridden(
+            *("--memory", "160", "--vga", "none", "--serial0", "socket"),
             *("--net0", f"virtio={guest.mac},bridge=vmbr0", "--virtio0", disk),
             *("--args", guest_arguments(), *settings),
         )
+        self.run("qm", "create", str(vmid), *options)
         guest.add_route()
         return guest
 
