@@ -23,6 +23,7 @@ from kvorum.container.volumes import ContainerVolumes, Mounted
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.lifecycle import next_start
 from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.manager import GuestManager
 
 needs_mounts = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),
@@ -55,8 +56,7 @@ class PlainRunner(ContainerRunner):
         return await next_start.applied(self._manager.registry, self._manager.storages, config, log_line)
 
     async def launch(self, config, log_line):
-        await self._mount(config, log_line)
-        return PlainContainer(config)
+        return PlainContainer(await self._with_image(config, await self._mount(config, log_line), log_line))
 
     async def boot(self, guest, paused, log_line):
         guest.status = "paused" if paused else "running"
@@ -123,6 +123,11 @@ def image(cluster: ThreeNodes, release: int, size_bytes: int = 0) -> str:
 def mounted(cluster: ThreeNodes, node: str, vmid: int = 200) -> Mapping[str, Mounted]:
     attachment = cluster[node].service(ContainerVolumes).attachment(vmid)
     return attachment.mounted if attachment else {}
+
+
+def running_config(cluster: ThreeNodes, vmid: int = 200) -> ContainerConfig:
+    """Returns the settings with which a container was started."""
+    return cluster[cluster.node_of(vmid)].service(GuestManager).running(vmid).config
 
 
 def root_of(cluster: ThreeNodes, node: str, vmid: int = 200, key: str = "rootfs") -> Path:

@@ -13,11 +13,13 @@ from kvorum.container import image_roots, inside
 from kvorum.container.inside import written
 from kvorum.container.templates import image_record, oci
 from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.ids import VolumeId
 from kvorum.core.plain_text import visible
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.interface import Context, TaskLog
 from kvorum.storage import Storages, names
+from kvorum.store.node_versions import node_versions
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,8 @@ class FromTemplate:
     """The image's name in its registry, if it is known."""
     has_volumes: bool = False
     """Whether the caller looks after the folders in which the image keeps its data."""
+    implies: bool = False
+    """Whether all nodes can start a container whose configuration leaves the image's values out."""
 
     async def fill(self, tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         """Unpack the template and set the container up. Returns the settings that its files tell."""
@@ -67,7 +71,12 @@ class FromTemplate:
         for warning in warnings:
             log.warn(warning)
         record = image_record.of_image(image, files.text("/etc/passwd"), files.text("/etc/group"))
-        record = msgspec.structs.replace(record, name=visible(self.archive.name), reference=self.reference)
+        record = msgspec.structs.replace(
+            record,
+            name=visible(self.archive.name),
+            reference=self.reference,
+            is_implied=self.implies and config.unprivileged,
+        )
         await image_roots.write_record(tree, record)
         own = config.text("entrypoint")
         if record.program and own and not (self.has_volumes or own.startswith(("/", record.program))):
@@ -81,7 +90,12 @@ class FromTemplate:
             log.line(
                 f"The image's data in {', '.join(bare)[:400]} has no mount point. An update gives it one."
             )
-        return settings
+        return image_record.own_settings(settings, record) if record.is_implied else settings
+
+
+def may_imply(ctx: Context) -> bool:
+    """Returns the value for ``FromTemplate.implies``. The previous release reads no record at a start."""
+    return node_versions(ctx.store).all_have(TODAYS_FORMS)
 
 
 async def find_template(ctx: Context, name: str, parameter: str = "ostemplate") -> tuple[Path, int]:

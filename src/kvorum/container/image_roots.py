@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
+from dataclasses import replace
+from functools import partial
 from pathlib import Path, PurePosixPath
 
-from kvorum.container.inside import Tree, session
+from kvorum.container.inside import Tree, session, tree_of
 from kvorum.container.inside.files import Change
 from kvorum.container.templates import image_record
 from kvorum.container.templates.image_record import PATH, Record
+from kvorum.container.volumes import Mounted
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.core.plain_text import listed, visible
+from kvorum.guests.container_config import ROOT, ContainerConfig
 from kvorum.guests.container_config.mounts import KERNEL_FOLDERS
+from kvorum.guests.running import LogLine
+from kvorum.storage.host.own_thread import in_own_thread
 
 MAX_FOLDERS = 16
+_INIT = "/sbin/init"
 _EXTENSION = Path(session.__file__).with_name("layers_main.py")
 
 
@@ -21,6 +29,28 @@ async def read_record(tree: Tree) -> Record | None:
     """Raises ``GuestError``."""
     async with session.opened(tree) as jail:
         return image_record.parse((await jail.look([PATH])).text(PATH))
+
+
+async def with_image_values(config: ContainerConfig, root: Mounted, log_line: LogLine) -> ContainerConfig:
+    """Returns the configuration with which a container starts. Raises ``GuestError``."""
+    record, has_system = None, False
+    # Most containers have no record, and their start needs no further process.
+    if await in_own_thread(partial(os.path.lexists, f"{root.path}{PATH}")):
+        async with session.opened(tree_of(config, {ROOT: replace(root, target="/")})) as jail:
+            files = await jail.look([PATH], [_INIT])
+        record = image_record.parse(files.text(PATH))
+        has_system = files.has(_INIT) and not files.entries[_INIT].link.endswith("busybox")
+    if config.runs_image_program and "entrypoint" not in (record.values if record else ()):
+        log_line(f"{PATH} names no program, so {_INIT} runs; 'pct update-image' brings an image's back")
+    if record is None:
+        return config.edit({"entrypoint": _INIT}) if config.runs_image_program else config
+    if has_system and not config.may_have_image:  # its user has installed a system into the image
+        return config
+    result = image_record.applied(config, record)
+    unset = record.values.keys() - image_record.values_of(result).keys()
+    if names := sorted(key[4:84] for key in unset if key.startswith("env ")):
+        log_line(f"a privileged container gets only the variables in 'env', not {visible(listed(names))}")
+    return result
 
 
 async def write_record(tree: Tree, record: Record) -> None:

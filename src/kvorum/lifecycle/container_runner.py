@@ -29,7 +29,7 @@ from kvorum.core.lxc_commands import LXC_FOLDER
 from kvorum.core.recovery import Log
 from kvorum.core.small_files import text_in
 from kvorum.core.task_lines import result
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container_config import ROOT, ContainerConfig, program_lines
 from kvorum.guests.node_dns import name_servers, with_network_defaults
 from kvorum.guests.registry import wrong_type
 from kvorum.guests.running import LogLine, Runner
@@ -183,12 +183,30 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
                 raise
         return mounted
 
+    async def _with_image(
+        self, config: ContainerConfig, mounted: Mapping[str, Mounted], log_line: LogLine
+    ) -> ContainerConfig:
+        """Returns the configuration with the values of the container's OCI image. Raises ``KvorumError``."""
+        from kvorum.container.image_roots import with_image_values
+
+        if ROOT not in mounted:
+            return config
+        whole = await with_image_values(config, mounted[ROOT], log_line)
+        if config.boots_a_system and not whole.boots_a_system:
+            # The restart after a crash must know an application too, and can't read the root volume.
+            registry = self._manager.registry
+            with contextlib.suppress(KvorumError):  # the next start tries again
+                stored = registry.container_config(config.vmid)
+                await registry.replace(stored, stored.edit({program_lines.CWD: "/"}), who="root@pam")
+        return whole
+
     async def launch(self, config: ContainerConfig, log_line: LogLine) -> RunningContainer:
         files, mounted = Files(config.vmid), await self._mount(config, log_line)
         try:
+            config = await self._with_image(config, mounted, log_line)
             files.write(files.settings, config.document.render())
-        except KvorumError:
-            await self._volumes.release(config.vmid)
+        except BaseException:
+            await asyncio.shield(self._volumes.release(config.vmid))
             files.remove()
             raise
         return self._container(config, mounted)

@@ -9,11 +9,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 from image_servers import entry, oci_archive, tar_of
-from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
+from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of, running_config  # noqa: F401
 from three_nodes import Task, ThreeNodes, until
 
 from kvorum.container.templates import oci
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import NodeVersions
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import Registry
@@ -25,6 +26,7 @@ from kvorum.operations.container.image_change import ImageChange, previous_keys
 # ruff: noqa: F811
 
 pytestmark = needs_mounts
+CONFIG = "/nodes/n1/lxc/200/config"
 
 
 @pytest.fixture(autouse=True)
@@ -51,7 +53,7 @@ async def update(cluster: ThreeNodes, release: int, **parameters: object) -> Tas
 
 def release(cluster: ThreeNodes) -> int:
     text = path(cluster, "release").read_text()
-    assert config(cluster).env["RELEASE"] == text
+    assert running_config(cluster).env["RELEASE"] == text
     return int(text)
 
 
@@ -80,6 +82,48 @@ async def test_data_on_the_root_moves_to_a_volume_that_all_images_share(cluster:
         await update(cluster, 5, prune=1)
 
 
+async def test_a_client_sees_only_what_it_has_set(cluster: ThreeNodes) -> None:
+    async def shown() -> tuple[object, object]:
+        answer = await cluster.call("GET", CONFIG)
+        return answer.get("entrypoint"), answer.get("env")
+
+    await create(cluster, ostemplate=image(cluster, 1), env="A=1\0HOME=/", start=1)
+    assert await shown() == (None, "A=1\0HOME=/")
+    assert (running_config(cluster).entrypoint, release(cluster)) == ("/app", 1)
+    await update(cluster, 2)
+    assert await shown() == (None, "A=1\0HOME=/") and release(cluster) == 2
+    await pct(cluster, "status/stop")
+    assert (await cluster.call("GET", "/nodes/n1/lxc/200/status/current"))["kvorum-application"]
+
+
+@pytest.mark.parametrize("has_system", [False, True])
+async def test_a_container_of_the_previous_release_outlives_terraform(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch, has_system: bool
+) -> None:
+    with monkeypatch.context() as mixed:
+        mixed.setattr(NodeVersions, "all_have", lambda *_: False)
+        await create(cluster, ostemplate=image(cluster, 1), env="A=1", start=1)
+    assert (config(cluster).entrypoint, config(cluster).env["RELEASE"]) == ("/app", "1")
+    if has_system:
+        path(cluster, "sbin").mkdir()
+        path(cluster, "sbin/init").touch()
+    await pct(cluster, "status/stop")
+    await cluster.call("PUT", CONFIG, {"env": "A=1", "delete": "entrypoint"})
+    await pct(cluster, "status/start")
+    assert running_config(cluster).boots_a_system == config(cluster).boots_a_system == has_system
+    if not has_system:
+        assert (running_config(cluster).entrypoint, release(cluster)) == ("/app", 1)
+        await update(cluster, 2)
+        assert (release(cluster), config(cluster).env) == (2, {"A": "1"})
+
+
+async def test_a_system_gets_no_image(cluster: ThreeNodes) -> None:
+    await create(cluster, start=1)
+    with pytest.raises(KvorumError, match="was not created from an OCI image"):
+        await update(cluster, 1)
+    assert cluster.runs_on(200) and len(cluster["n1"].images()) == 1
+
+
 async def test_pruning_keeps_a_root_volume_that_another_guest_uses(cluster: ThreeNodes) -> None:
     await create(cluster, ostemplate=image(cluster, 1), start=1)
     first = config(cluster).disks["rootfs"].volume
@@ -90,7 +134,8 @@ async def test_pruning_keeps_a_root_volume_that_another_guest_uses(cluster: Thre
 
 
 async def test_a_container_without_a_record_keeps_its_values_and_can_go_back(cluster: ThreeNodes) -> None:
-    await create(cluster, storage="shared", ostemplate=image(cluster, 1), start=1)
+    own = {"entrypoint": "/app -v", "env": "RELEASE=1"}
+    await create(cluster, storage="shared", ostemplate=image(cluster, 1), start=1, **own)
     path(cluster, ".kvorum-image").unlink()
     await pct(cluster, "status/stop")
     before = config(cluster).settings

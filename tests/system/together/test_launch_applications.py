@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import socket
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -173,6 +175,23 @@ async def test_a_restore_brings_no_old_files_into_a_volume_without_backup(cluste
     volume = root_of(cluster, "n1", key="mp0")
     assert {each.name for each in volume.iterdir()} <= {"lost+found"}
     assert volume.stat().st_mode & 0o777 == 0o750 and (root_of(cluster, "n1") / "dax/kept").exists()
+
+
+async def test_a_digest_pins_the_image(cluster: ThreeNodes, address: str) -> None:
+    command = ["skopeo", "inspect", "--raw", "--tls-verify=false", f"docker://{address}/web:2"]
+    digest = hashlib.sha256(subprocess.run(command, check=True, capture_output=True).stdout).hexdigest()
+    task = await launch(cluster, f"{address}/web:latest@sha256:{digest}", volume=["0.03125:/data:rw"])
+    assert "CT 200 (web) runs" in task.log
+    assert (root_of(cluster, "n1", key="mp0") / "seed").read_text() == "2"
+
+
+def test_volumes_may_be_written_as_for_docker() -> None:
+    parse = application.Folder.parse
+    assert parse("pg_data:/data") == parse("data:/data:rw") == parse("/data")
+    assert parse("/srv/a:/a:rw") == parse("/srv/a:/a") != parse("/srv/a:/a:ro")
+    for text in ("20G:/data", "./data:/data", "data:/data:ro"):
+        with pytest.raises(ValueError, match="is not a volume"):
+            parse(text)
 
 
 def test_images_with_similar_names_do_not_share_an_archive() -> None:

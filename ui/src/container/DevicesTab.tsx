@@ -27,9 +27,11 @@ interface Props {
   tab: "resources" | "network";
   guest: Guest;
   refusal: Refusal;
+  /** Whether the first process is an application. Its image may be all that names it. */
+  isApplication?: boolean;
 }
 
-export function DevicesTab({ tab, guest, refusal }: Props) {
+export function DevicesTab({ tab, guest, refusal, isApplication }: Props) {
   const t = useText();
   const c = useContainerText();
   const session = useSession();
@@ -44,7 +46,7 @@ export function DevicesTab({ tab, guest, refusal }: Props) {
   const common = { guest, config: nextSettingsOf(rows), onClose: () => setRequest(undefined) };
   const add = (form: Form) => setRequest({ action: "add", form });
   const imageActions = (device: Device): Items => {
-    if (!("entrypoint" in common.config) || guest.state === "template") return {};
+    if (!(isApplication || "entrypoint" in common.config) || guest.state === "template") return {};
     if (device.key === "rootfs") return { update: c.image.update };
     return isPrevious(device) ? { revert: c.image.revert } : {};
   };

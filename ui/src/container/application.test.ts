@@ -19,6 +19,20 @@ test("pasted lines become variables and volumes", () => {
   expect(launchOf(values)).not.toHaveProperty("args");
 });
 
+test.each([
+  ['TZ="Europe/Berlin"', "TZ=Europe/Berlin"],
+  ["PUID=1000 # me", "PUID=1000"],
+  ["A= # none", "A="],
+  ["A=pass#word", "A=pass#word"],
+  ['A="a # b" # c', "A=a # b"],
+  ["export A = 'it\\'s \\t'", "A=it's \\t"],
+  ['A="{\\"b\\": 1}"', 'A={"b": 1}'],
+  ['A={"b": "c"}', 'A={"b": "c"}'],
+  ['A="open', 'A="open'],
+])("the variable %s is read as Compose reads it", (env, expected) => {
+  expect(launchOf({ image: "nginx", env }).env).toBe(expected);
+});
+
 test("only a web server's port gets a link", () => {
   expect(placeOf("80/tcp", "192.0.2.1", 8080).url).toBe("http://192.0.2.1:8080/");
   expect(placeOf("8443/tcp", "2001:db8::1").url).toBe("https://[2001:db8::1]:8443/");

@@ -17,6 +17,22 @@ const linesOf = (text = ""): string[] =>
     .map((line) => line.trim())
     .filter((line) => line !== "" && !line.startsWith("#"));
 
+const ESCAPES: Readonly<Record<string, string>> = { n: "\n", r: "\r", t: "\t" };
+
+function unquoted(text: string): string {
+  const double = /^\s*"((?:[^"\\]|\\.)*)"\s*(?:#.*)?$/.exec(text)?.[1];
+  if (double !== undefined)
+    return double.replace(/\\(["\\nrt])/g, (_, sign: string) => ESCAPES[sign] ?? sign);
+  const single = /^\s*'((?:[^'\\]|\\.)*)'\s*(?:#.*)?$/.exec(text)?.[1];
+  return single?.replaceAll("\\'", "'") ?? text.replace(/\s#.*/, "").trim();
+}
+
+/** Returns NAME=VALUE for a line of Compose's .env file, without its quotes and its comment. */
+function variableOf(line: string): string {
+  const [, name, value] = /^(?:export\s+)?([\w.-]+)\s*=(.*)$/.exec(line) ?? [];
+  return name === undefined || value === undefined ? line : `${name}=${unquoted(value)}`;
+}
+
 /** Returns the parameters of a launch from the dialog's values. */
 export function launchOf(values: Values): Parameters {
   const { image, bridge, ip, gw, env, volume, publish = "", gib, ...rest } = values;
@@ -25,7 +41,7 @@ export function launchOf(values: Values): Parameters {
     image: imageName(image),
     disk: gib,
     net0: printProperties({ name: "eth0", ...(bridge ? { bridge, ip, gw } : {}) }, ""),
-    env: linesOf(env).join("\0") || undefined,
+    env: linesOf(env).map(variableOf).join("\0") || undefined,
     volume: linesOf(volume),
     "image-volumes": 0,
     publish: publish.split(/[\s,]+/).filter(Boolean),

@@ -119,7 +119,15 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
     console: () => <ConsoleTab guest={guest} config={config.data} refused={refusal("VM.PowerMgmt")} />,
     output: () => <LogTab guest={guest} />,
     hardware: () => <HardwareTab guest={guest} refusal={refusal} />,
-    resources: () => <DevicesTab key={tab} tab="resources" guest={guest} refusal={refusal} />,
+    resources: () => (
+      <DevicesTab
+        key={tab}
+        tab="resources"
+        guest={guest}
+        refusal={refusal}
+        isApplication={Boolean(status.data?.["kvorum-application"])}
+      />
+    ),
     network: () => <DevicesTab key={tab} tab="network" guest={guest} refusal={refusal} />,
     cloudinit: () => <CloudInitTab guest={guest} refused={refusal("VM.Config.Cloudinit")} />,
     options: () => <OptionsTab guest={guest} refused={refusal("VM.Config.Options")} />,

@@ -214,7 +214,7 @@ export const deGuest: Shape<typeof enGuest> = {
       },
     },
     hints: {
-      entrypoint: "Mit seinen Argumenten. Leer: /sbin/init.",
+      entrypoint: "Mit seinen Argumenten. Leer: das des OCI-Images oder /sbin/init.",
       env: "Ein NAME=WERT pro Zeile, für das erste Programm.",
       nameserver: "IP-Adressen, durch Leerzeichen getrennt. Leer: die des Knotens.",
       searchdomain: "Leer: die des Knotens.",

@@ -209,7 +209,7 @@ export const enGuest = {
       },
     },
     hints: {
-      entrypoint: "With its arguments. Empty: /sbin/init.",
+      entrypoint: "With its arguments. Empty: that of the OCI image, or /sbin/init.",
       env: "One NAME=VALUE in each line, for the first program.",
       nameserver: "IP addresses, separated by spaces. Empty: those of the node.",
       searchdomain: "Empty: that of the node.",

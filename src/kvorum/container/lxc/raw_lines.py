@@ -66,7 +66,7 @@ def in_last_snapshot(config: ContainerConfig) -> str:
     """
     last, in_effect = config.document.parts[-1], {(line.key, line.value) for line in config.raw}
     lines = list(last.raw_lines)
-    if "entrypoint" in config.settings:  # another image, or a change of a variable, replaces the program's
+    if config.may_have_image:  # another image, or a change of a variable, replaces the program's
         lines = program_lines.split(lines, privileged=False)[1]
     idle = [line for line in lines if (line.key, line.value) not in in_effect]
     if not idle:

@@ -21,8 +21,17 @@ _PASSING = frozenset({"", "run", "tmp", *KERNEL_FOLDERS})
 
 
 def full_name(text: str) -> str:
-    """Returns a name such as nginx with its registry and its tag. Raises ``ValueError``."""
-    match = re.fullmatch(f"({registry.REPOSITORY})(?::({registry.TAG}))?", text[: _MAX_NAME + 1])
+    """Returns a name such as nginx with its registry and its tag. Raises ``ValueError``.
+
+    As for Docker, a digest takes the place of the tag.
+    """
+    pattern = f"({registry.REPOSITORY})(?::({registry.TAG}))?(@{registry.DIGEST})?"
+    match = re.fullmatch(pattern, text[: _MAX_NAME + 1])
+    if not match and "@" in text:
+        raise ValueError(
+            f"'{visible(text[:80])}' is not the name of an image; write NAME@sha256: and all 64 digits, in "
+            "lower case"
+        )
     if not match or len(text) > _MAX_NAME - 32:
         raise ValueError(
             f"'{visible(text[:80])}' is not the name of an image; write for example nginx, nginx:alpine or "
@@ -32,20 +41,22 @@ def full_name(text: str) -> str:
     if registry.host_of(repository) == "docker.io":
         repository = repository.removeprefix("docker.io/")
         repository = f"docker.io/{repository if '/' in repository else f'library/{repository}'}"
-    return f"{repository}:{match[2] or 'latest'}"
+    return repository + (match[3] or f":{match[2] or 'latest'}")
 
 
 def file_name(name: str) -> str:
     """Returns the archive's name for a full name. It tells two publishers' nginx apart."""
-    stem = re.sub("[/:]", "_", name)
-    if "_" in name:  # a/b_c and a_b/c would share a file, and one would run in place of the other
+    stem = re.sub("[/:@]", "_", name)
+    if (
+        "_" in name or "@" in name
+    ):  # a/b_c and a_b/c would share a file, and one would run in place of the other
         stem = f"{stem[: _MAX_NAME - 32]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
     return f"{stem}.tar"
 
 
 def host_name(image: str) -> str:
     """Returns the host name to propose for an image's full name or file."""
-    last = image.rpartition("/")[2]
+    last = image.rpartition("/")[2].replace("@", ":")
     stem = last.partition(":")[0] if ":" in last else last.removesuffix(".tar").rsplit("_", 2)[-2:][0]
     return re.sub("[^a-z0-9]+", "-", stem.lower())[:63].strip("-") or "application"
 
@@ -60,8 +71,12 @@ class Folder:
 
     @classmethod
     def parse(cls, text: str) -> Folder:
-        """Reads ``[GIB:]PATH`` or ``FOLDER:PATH[:ro]``. Raises ``ValueError``."""
-        match = re.fullmatch(r"(?:(\d{1,6}(?:\.\d{1,6})?|/[^:,=]*):)?(/[^:,=]*)(:ro)?", text, re.ASCII)
+        """Reads ``[GIB:]PATH``, ``NAME:PATH`` or ``FOLDER:PATH[:ro]``. Raises ``ValueError``.
+
+        A name, as Docker's volumes have, stands for a new volume. It begins with a letter, unlike ``20G``.
+        """
+        source = r"(?:(\d{1,6}(?:\.\d{1,6})?|/[^:,=]*):|[A-Za-z][\w.-]*:)?"
+        match = re.fullmatch(source + r"(/[^:,=]*)(?:(:ro)|:rw)?", text, re.ASCII)
         if not match or not text.isprintable() or (match[3] and not (match[1] or "").startswith("/")):
             raise ValueError(
                 f"'{visible(text[:80])}' is not a volume; write /data, 20:/data for 20 GiB, or "

@@ -1,5 +1,9 @@
 """Records which settings a container has got from its OCI image, and replaces them with another image's.
 
+The image's entry point and variables apply wherever the configuration has none, so a client sees only what it
+has set. A privileged container's variables are the exception: programs of the node get them too, so they stay
+in the configuration, where only root sets them.
+
 The record is a file in the root volume. So it follows that volume into backups, clones, snapshots and
 replicas, also through nodes that know nothing of it. Like the image, the record is untrusted. Does no I/O.
 """
@@ -16,7 +20,8 @@ from kvorum.core import lenient
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.plain_text import visible
 from kvorum.guests.container_config import ContainerConfig, RawLine, environment
-from kvorum.guests.container_config.program_lines import KEYS
+from kvorum.guests.container_config.model import INIT_SYSTEMS
+from kvorum.guests.container_config.program_lines import CWD, KEYS
 
 PATH = "/.kvorum-image"
 _SETTINGS = ("arch", "entrypoint")
@@ -43,6 +48,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The ports that the image declares, such as 80/tcp."""
     program: str | None = None
     """The image's ``Entrypoint`` without its ``Cmd``. ``None`` if the record lacks it."""
+    is_implied: bool = False
+    """Whether the configuration lacks the image's entry point and variables, so that all are the user's."""
 
     @property
     def label(self) -> str:
@@ -83,7 +90,11 @@ def values_of(config: ContainerConfig) -> dict[str, str]:
     return (
         {key: config.settings[key] for key in _SETTINGS if key in config.settings}
         | {_VARIABLE + name: value for name, value in config.env.items()}
-        | {line.key: line.value for line in config.raw if line.key in KEYS}
+        | {
+            line.key: line.value
+            for line in config.raw
+            if line.key in KEYS and (line.key, line.value) != (CWD, "/")
+        }
     )
 
 
@@ -97,22 +108,39 @@ def assumed(config: ContainerConfig, new: Record) -> Record:
     return Record(values={key: value for key, value in new.values.items() if key in present} | raw)
 
 
+def applied(config: ContainerConfig, record: Record) -> ContainerConfig:
+    """Returns the configuration with the image's values where it has none. Raises ``GuestError``."""
+    present = values_of(config)
+    absent = {key: v for key, v in record.values.items() if key not in present and _follows(config, key)}
+    return _with_values(config, absent | present) if absent else config
+
+
+def own_settings(settings: Mapping[str, str], record: Record) -> dict[str, str]:
+    """Returns the result of ``oci.settings_of`` without what the record implies."""
+    implied = {"env", "entrypoint"} if _is_application(record) else {"env"}
+    marks = {CWD: "/"} if _is_application(record) else {}
+    return marks | {key: value for key, value in settings.items() if key not in implied}
+
+
 def overridden(config: ContainerConfig, record: Record) -> dict[str, str]:
     """Returns the image's values that the container does not use."""
-    present = values_of(config)
+    present = values_of(applied(config, record))
     return {key: value for key, value in record.values.items() if present.get(key) != value}
 
 
 def merged(config: ContainerConfig, old: Record, new: Record) -> ContainerConfig:
     """Returns the configuration for the image ``new``. Raises ``GuestError``.
 
-    What the user has set, changed or deleted stays so. Everything else follows the image.
+    What the user has set or changed stays so, and so does a deleted raw line. The rest follows the image.
     """
     present = values_of(config)
-    sources = {
-        key: new.values if present.get(key) == old.values.get(key) else present
-        for key in (*present, *new.values)
-    }
+
+    def is_own(key: str) -> bool:
+        if _follows(config, key) and (old.is_implied or key not in present):
+            return key in present
+        return present.get(key) != old.values.get(key)
+
+    sources = {key: present if is_own(key) else new.values for key in (*present, *new.values)}
     values = {key: source[key] for key, source in sources.items() if key in source}
     own = present.get("entrypoint", "")
     has_own_arguments = own != old.values.get("entrypoint") and own.startswith(f"{old.program} ")
@@ -122,13 +150,35 @@ def merged(config: ContainerConfig, old: Record, new: Record) -> ContainerConfig
         raise GuestError(
             f"the image has no usable command; set one with 'pct set {config.vmid} --entrypoint'"
         )
+    whole = _with_values(config, values)
+    if not new.is_implied:
+        return whole
+    implied = {key for key in values if _follows(config, key) and not is_own(key)}
+    if _is_application(new):
+        values.setdefault(CWD, "/")
+    else:
+        implied.discard("entrypoint")
+    return _with_values(config, {key: value for key, value in values.items() if key not in implied})
+
+
+def _follows(config: ContainerConfig, key: str) -> bool:
+    """Returns whether the image's value applies if the configuration lacks it."""
+    return key == "entrypoint" or (key.startswith(_VARIABLE) and config.unprivileged)
+
+
+def _is_application(record: Record) -> bool:
+    """An init system stays in the configuration, because an absent entry point stands for an application."""
+    return record.values.get("entrypoint", INIT_SYSTEMS[0]) not in INIT_SYSTEMS
+
+
+def _with_values(config: ContainerConfig, values: Mapping[str, str]) -> ContainerConfig:
     try:
-        return _with_values(config, values)
+        return _edited(config, values)
     except ValueError as error:
         raise GuestError(f"the image's settings in {PATH} can't be used: {str(error)[:200]}") from None
 
 
-def _with_values(config: ContainerConfig, values: Mapping[str, str]) -> ContainerConfig:
+def _edited(config: ContainerConfig, values: Mapping[str, str]) -> ContainerConfig:
     variables = {key.removeprefix(_VARIABLE): v for key, v in values.items() if key.startswith(_VARIABLE)}
     wanted = {key: values.get(key, "") for key in _SETTINGS} | {"env": environment.render(variables)}
     settings = {key: config.schema.normalize(key, value) for key, value in wanted.items() if value}

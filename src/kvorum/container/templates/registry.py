@@ -27,6 +27,7 @@ _LABEL = r"[a-zA-Z0-9](?:[a-zA-Z0-9-]*[a-zA-Z0-9])?"
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 REPOSITORY = rf"(?:{_LABEL}(?:\.{_LABEL})*(?::[0-9]+)?/)?{_PART}(?:/{_PART})*"
 TAG = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}"
+DIGEST = "sha256:[0-9a-f]{64}"
 MAX_IMAGE_BYTES = 32 << 30
 MAX_ANSWER_BYTES = 4 << 20
 TAGS_DEADLINE_S = 25.0
@@ -47,7 +48,7 @@ def host_of(reference: str) -> str:
 
 def file_name_of(reference: str) -> str:
     """Returns the default name of an image's archive, such as ``nginx_latest.tar``."""
-    return reference.rpartition("/")[2].replace(":", "_") + ".tar"
+    return re.sub("[:@]", "_", reference.rpartition("/")[2]) + ".tar"
 
 
 async def tags(repository: str, proxy: str) -> list[str]:
@@ -69,6 +70,7 @@ async def pulled(reference: str, proxy: str, log: TaskLog) -> AsyncIterator[tupl
 
     The archive is an OCI image layout in a tar file. skopeo checks the digest of each layer.
     """
+    reference = re.sub(f":{TAG}@", "@", reference)  # skopeo refuses a tag beside a digest
     async with _scratch() as folder:
         layout = folder / "image"
         arguments = [

@@ -23,6 +23,8 @@ from kvorum.guests.container_config.mounts import KERNEL_FOLDERS, ROOT, Mount
 
 T = TypeVar("T")
 
+INIT_SYSTEMS = ("/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd")
+
 
 class ContainerConfig(GuestConfig):
     """One container's configuration. No property raises: call ``check_complete`` before a start."""
@@ -146,7 +148,20 @@ class ContainerConfig(GuestConfig):
     @property
     def boots_a_system(self) -> bool:
         """Whether the first process is an init system, and not an application."""
-        return self.entrypoint in ("/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd")
+        return not self.runs_image_program and self.entrypoint in INIT_SYSTEMS
+
+    @property
+    def runs_image_program(self) -> bool:
+        """Whether the first process is an application that only the record in the root volume names.
+
+        Such a container has the raw line of its working directory, even if that is /.
+        """
+        return "entrypoint" not in self.settings and any(line.key == program_lines.CWD for line in self.raw)
+
+    @property
+    def may_have_image(self) -> bool:
+        """Whether the container looks like one from an OCI image. Only its root volume tells for sure."""
+        return "entrypoint" in self.settings or self.runs_image_program
 
     @property
     def env(self) -> dict[str, str]:

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from kvorum.guests.config.document import RawLine
 from kvorum.guests.container_config import environment
 
-KEYS = frozenset({"lxc.init.cwd", "lxc.init.gid", "lxc.init.groups", "lxc.init.uid", "lxc.signal.halt"})
+CWD = "lxc.init.cwd"
+KEYS = frozenset({CWD, "lxc.init.gid", "lxc.init.groups", "lxc.init.uid", "lxc.signal.halt"})
 
 
 def variables(raw: Sequence[RawLine]) -> set[RawLine]:

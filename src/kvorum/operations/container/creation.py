@@ -107,7 +107,7 @@ def with_host_managed(settings: Mapping[str, str], config: ContainerConfig) -> d
     """
     result, cards = dict(settings), config.cards
     usual = any(card.host_managed for card in cards.values()) if cards else not config.boots_a_system
-    for key in (key for key in settings if sort_key(key)[0] == "net" and "entrypoint" in config.settings):
+    for key in (key for key in settings if sort_key(key)[0] == "net" and config.may_have_image):
         card = Card.parse(settings[key])
         if "host-managed" not in card.inside and (cards[key].host_managed if key in cards else usual):
             result[key] = str(replace(card, inside={**card.inside, "host-managed": "1"}))

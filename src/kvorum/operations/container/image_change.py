@@ -17,7 +17,7 @@ from decimal import Decimal
 import msgspec
 
 from kvorum.container import image_roots, inside
-from kvorum.container.from_template import FromTemplate, find_template
+from kvorum.container.from_template import FromTemplate, find_template, may_imply
 from kvorum.container.inside import written
 from kvorum.container.templates import image_record, oci
 from kvorum.container.templates.image_record import Record
@@ -140,8 +140,6 @@ class ImageChange:
         config.check_complete()
         if config.template:
             reason = "it is a template; change the image of a clone"
-        elif "entrypoint" not in config.settings:
-            reason = "it was not created from an OCI image; update its system from inside"
         elif root is None or owned(vmid, root) is None:
             reason = "its root is no volume of its own; create the container again"
         elif any(map(is_disk_key, (*config.pending.changes, *config.pending.delete))):
@@ -164,6 +162,11 @@ class ImageChange:
             config = self._check(target)
             await manager.check_not_elsewhere(vmid)
             old = await self._present_record(config, log)
+            if old is None and not config.may_have_image:
+                raise GuestError(
+                    f"{config.label} can't get another image, because it was not created from an OCI image; "
+                    "update its system from inside"
+                )
             if isinstance(target, _Newer) and old is not None and old.digest == target.digest:
                 log.line(result(f"{config.label} has this image already"))
                 return
@@ -292,7 +295,8 @@ class ImageChange:
                     )
             # The next root's record counts only after the commit, and so only if the copies exist.
             expendable = tuple(dict.fromkeys((*known, *old.expendable)))[:_MAX_FINGERPRINTS]
-            new = msgspec.structs.replace(new, expendable=expendable)
+            is_implied = may_imply(self._ctx) and config.unprivileged
+            new = msgspec.structs.replace(new, expendable=expendable, is_implied=is_implied)
             with contextlib.suppress(GuestError):  # the volume is full; a later update then prunes less
                 await image_roots.write_record(trees[spare], new)
         if hidden := _only_copies(found, new):

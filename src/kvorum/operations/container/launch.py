@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.container import image_roots, inside
-from kvorum.container.from_template import FromTemplate
+from kvorum.container.from_template import FromTemplate, may_imply
 from kvorum.container.running import RunningContainer
 from kvorum.container.templates import application, oci
 from kvorum.container.templates.application import Folder, Port
@@ -151,11 +151,12 @@ class Applications:
 
 async def _create(ctx: Context, app: Application, log: TaskLog) -> oci.Image:
     archive, size_bytes, image = await app.source.read(ctx)
-    template = FromTemplate(archive, reference=app.source.reference, has_volumes=True)
+    template = FromTemplate(archive, reference=app.source.reference, has_volumes=True, implies=may_imply(ctx))
     declared = application.declared_folders(image.process) if app.with_declared else []
     arguments = (image.process.cmd or ()) if app.arguments is None else app.arguments
     command = oci.command_of(image.process, arguments, "give the program to run as its arguments")
-    config = app.config if app.arguments is None else app.config.edit({"entrypoint": command})
+    is_usual = [*arguments] == [*(image.process.cmd or ())]  # the page sends what it has proposed
+    config = app.config if is_usual else app.config.edit({"entrypoint": command})
 
     async def fill(tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         settings = await template.fill(tree, config, log)

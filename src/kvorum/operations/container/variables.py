@@ -49,7 +49,8 @@ class VariableChange:
         if names := sorted(raw & {*after, *self.removed}):
             self.ctx.warnings.append(f"env: raw lines overrule {listed(names)}; ask root to remove them")
         if unknown := sorted({*self.removed} - before.keys() - raw):
-            self.ctx.warnings.append(f"unset-env: {config.label} has no {visible(listed(unknown))}")
+            hint = " of its own; an image's variable can only get another value" * config.may_have_image
+            self.ctx.warnings.append(f"unset-env: {config.label} has no {visible(listed(unknown))}{hint}")
         return change
 
     def _edited(self, before: dict[str, str]) -> str:

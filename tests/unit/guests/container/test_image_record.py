@@ -3,8 +3,17 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from kvorum.container.templates.image_record import Record, assumed, merged, overridden, parse, values_of
+from kvorum.container.templates.image_record import (
+    Record,
+    applied,
+    assumed,
+    merged,
+    overridden,
+    parse,
+    values_of,
+)
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.container_config import ContainerConfig
 
@@ -48,6 +57,22 @@ def test_a_record_sets_only_what_an_image_may_set() -> None:
             merged(config(FIRST), OLD, Record(values=NEW.values | {key: "a\nunprivileged: 0"}))
     with pytest.raises(GuestError, match="no usable command"):
         merged(config(FIRST), OLD, Record(values={}))
+
+
+def test_the_image_fills_in_what_is_absent_but_gives_a_privileged_container_no_variable() -> None:
+    own = "env: TZ=CET\nlxc.init.cwd: /\n"
+    whole = applied(config(f"unprivileged: 1\n{own}"), OLD)
+    assert (whole.entrypoint, whole.env) == ("/one", config(FIRST).env | {"TZ": "CET"})
+    assert not config(own).boots_a_system and not whole.raw
+    assert applied(config(own), OLD).env == {"TZ": "CET"}
+
+
+def test_an_update_leaves_only_the_users_values_in_the_configuration() -> None:
+    before = config("unprivileged: 1\n" + FIRST.replace("UTC", "CET"))
+    after = merged(before, OLD, new := replace(NEW, is_implied=True))
+    assert after.document.render() == "unprivileged: 1\nenv: TZ=CET\nlxc.init.cwd: /\nlxc.init.uid: 6\n"
+    back = merged(after.edit({"env": "V=2"}), new, replace(OLD, is_implied=True))
+    assert values_of(applied(back, OLD)) == OLD.values | {"env V": "2"}, "also a value that the image had"
 
 
 def test_a_damaged_record_counts_as_none() -> None:

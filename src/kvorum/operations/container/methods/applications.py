@@ -71,8 +71,9 @@ class LaunchParameters(ImageName):
     volume: list[_Item] | None = Field(
         None,
         max_length=application.MAX_VOLUMES,
-        description=f"A folder that gets a volume: /data for {application.VOLUME_GIB} GiB, or 20:/data. Root "
-        "may bind a folder of the node: /tank/media:/media, perhaps with :ro. Repeat it for more.",
+        description=f"A folder that gets a volume: /data or NAME:/data for {application.VOLUME_GIB} GiB, or "
+        "20:/data. Root may bind a folder of the node: /tank/media:/media, perhaps with :ro. Repeat it for "
+        "more.",
     )
     image_volumes: Boolean = Field(
         True, alias="image-volumes", description="Give a volume to each folder that the image declares."
@@ -146,7 +147,7 @@ async def running_image(ctx: Context, p: ContainerPath) -> RunningImage:
     """Get the name and the ports of a running container's OCI image. The container can forge them."""
     config = ctx.service(GuestManager).registry.container_config(p.vmid)
     attachment, record = ctx.service(ContainerVolumes).in_use(p.vmid), None
-    if attachment is not None and ROOT in attachment.mounted and "entrypoint" in config.settings:
+    if attachment is not None and ROOT in attachment.mounted and config.may_have_image:
         root = replace(attachment.mounted[ROOT], target="/")
         record = await image_roots.read_record(inside.tree_of(config, {ROOT: root}))
     if record is None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar
 from pydantic import Field
 
 from kvorum.container import inside, obstacles
-from kvorum.container.from_template import FromTemplate, find_template
+from kvorum.container.from_template import FromTemplate, find_template, may_imply
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
@@ -201,7 +201,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     }  # fmt: skip
     await _check_binds(ctx, given)
     archive, size_bytes = await find_template(ctx, p.ostemplate)
-    fill = FromTemplate(archive, password, keys, p.ignore_unpack_errors).fill
+    fill = FromTemplate(archive, password, keys, p.ignore_unpack_errors, implies=may_imply(ctx)).fill
     plan = Plan(
         empty.edit(defaults | given), fill, p.ostemplate, size_bytes, pool=p.pool or "", start=p.start
     )

@@ -75,8 +75,8 @@ class Pull(OnNode):
     storage: StorageName
     reference: str = Field(
         max_length=400,
-        pattern=f"^{registry.REPOSITORY}:{registry.TAG}$",
-        description="The image with its tag, such as docker.io/library/nginx:latest.",
+        pattern=f"^{registry.REPOSITORY}(?::{registry.TAG}|(?::{registry.TAG})?@{registry.DIGEST})$",
+        description="The image with its tag or its digest, such as docker.io/library/nginx:latest.",
     )
     filename: str | None = Field(
         None,
