@@ -78,10 +78,13 @@ class CalendarEvent:
 
     @classmethod
     def checked(cls, text: str) -> CalendarEvent:
-        """Parse a new schedule. Unlike ``parse``, this also refuses a step that can't mean what it says.
+        """Parse a new schedule. Unlike ``parse``, this also refuses one that can't mean what it says.
 
         ``*/90`` selects only minute 0, so it runs every hour. Stored jobs with such a schedule keep running.
         """
+        for part in text.split():
+            if re.fullmatch(r"[\d,]+:\d+(,\d+:\d+)+", part):
+                raise ValueError(_several_times(part))
         event = cls.parse(text)
         for part in text.lower().split():
             for field, (unit, count) in _step_units(part):
@@ -186,6 +189,16 @@ def _step_units(part: str) -> Iterator[tuple[str, tuple[str, int]]]:
         return zip(reversed(part.split("-")), (("days", 31), ("months", 12)), strict=False)
     units = (("hours", 24), ("minutes", 60), ("seconds", 60))
     return zip(part.split(":"), units if ":" in part else units[1:], strict=False)
+
+
+def _several_times(part: str) -> str:
+    """A comma lists the values of one field, so ``6:00,18:00`` means 06:00 and 06:18."""
+    hours, minutes = zip(*re.findall(r"(\d[\d,]*):(\d+)", part), strict=True)
+    if len({*map(int, minutes)}) > 1:
+        advice = "times with different minutes need a schedule each"
+    else:
+        advice = f"list the hours, as in '{','.join(hours)}:{minutes[0]}'"
+    return f"'{part}' does not mean {'two' if len(hours) == 2 else 'several'} times of day; {advice}"
 
 
 def _long_step(text: str, step: int, unit: str, count: int) -> str:

@@ -74,8 +74,6 @@ def check_wake_schedule(text: str) -> None:
     last = text.split()[-1]
     if last.isdecimal():
         raise ValueError(f"'{last}' means that minute of every hour; for a time of day, write '{last}:00'")
-    if re.fullmatch(r"\d+:\d+,\d+:\d+", last):
-        raise ValueError(f"'{last}' does not mean two times of day; list the hours, as in '3,15:00'")
 
 
 def problems(text: str) -> Iterator[Problem]:

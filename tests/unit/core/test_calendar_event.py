@@ -99,3 +99,17 @@ def test_any_text_gives_a_schedule_or_an_error_message(text: str) -> None:
     else:
         next_time = event.next_after(SATURDAY)
         assert next_time is None or next_time > SATURDAY
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("6:00,18:00", "'6,18:00'"),
+        ("mon 6:30,12:30,18:30", "'6,12,18:30'"),
+        ("6:00,18:30", "a schedule each"),
+    ],
+)
+def test_a_new_schedule_lists_no_whole_times_of_day(text: str, advice: str) -> None:
+    with pytest.raises(ValueError, match=advice):
+        CalendarEvent.checked(text)
+    assert CalendarEvent.checked("6,18:00") and CalendarEvent.checked("6:00,30")

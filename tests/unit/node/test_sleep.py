@@ -67,14 +67,14 @@ def test_only_a_node_that_wakes_at_its_time_or_for_the_cluster_sleeps_again():
 
 @pytest.mark.parametrize(
     ("schedule", "advice"),
-    [("3", "'3:00'"), ("sun 22", "'22:00'"), ("03:00,15:00", "3,15:00"), ("*/90", "90")],
+    [("3", "'3:00'"), ("sun 22", "'22:00'"), ("03:00,15:00", "03,15:00"), ("*/90", "90")],
 )
 def test_a_schedule_that_seems_to_say_something_else_is_refused(schedule, advice):
     (problem,) = node_config.problems(f"wake-schedule: {schedule}\n")
     assert advice in problem.cause
 
 
-@pytest.mark.parametrize("schedule", ["03:00", "3,15:00", "*:3", "sun", "*-*-1", "mon..fri 0/6:00,30"])
+@pytest.mark.parametrize("schedule", ["03:00", "03,15:00", "*:3", "sun", "*-*-1", "mon..fri 0/6:00,30"])
 def test_other_schedules_are_accepted(schedule):
     assert [*node_config.problems(f"wake-schedule: {schedule}\n")] == []
 
