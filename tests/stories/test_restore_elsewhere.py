@@ -80,10 +80,38 @@ async def test_a_restore_names_the_missing_option(three_nodes: ThreeNodes) -> No
     backup = {"archive": await backed_up(nodes, 100, "0")}
     with pytest.raises(KvorumError, match=r"node 'n1' has no backup .* with --archive-node"):
         await nodes.call("POST", "/nodes/n1/qemu", {**backup, "vmid": 101})
-    for options in ({"vmid": 100, "force": 1}, {"vmid": 101, "unique": 1}):
-        assert "same MAC" not in (await nodes.run("POST", "/nodes/n3/qemu", {**backup, **options})).log
-    twin = await nodes.run("POST", "/nodes/n3/qemu", {**backup, "vmid": 102})
-    assert twin.status == "OK" and "Note: net0: VM 100 has the same MAC address" in twin.log
+
+
+async def test_a_restore_beside_the_original_makes_no_twin(three_nodes: ThreeNodes) -> None:
+    nodes, fixed = three_nodes, "ip=192.0.2.5/24,gw=192.0.2.1"
+    await nodes.create(100, "n3", scsi0="shared:0.01,format=raw", net0="virtio", onboot=1, ipconfig0=fixed)
+    backup = {"archive": await backed_up(nodes, 100, "0")}
+
+    async def own(vmid: int, **options: int) -> list[object]:
+        if options:
+            task = await nodes.run("POST", "/nodes/n3/qemu", {**backup, "vmid": vmid, **options})
+            assert task.status == "OK"
+        config = await nodes.call("GET", f"/nodes/n3/qemu/{vmid}/config")
+        return [config.get(key) for key in ("net0", "smbios1", "onboot", "ipconfig0")]
+
+    original, copy = await own(100), await own(101, start=0)
+    assert not {*copy} & {*original} and copy[2:] == [None, "ip=dhcp"]
+    assert await own(102, unique=0) == original
+    assert await own(100, force=1) == original, "a guest keeps its addresses, although it has a twin"
+    for vmid in (100, 102):
+        await nodes.run("DELETE", f"/nodes/n3/qemu/{vmid}")
+    assert await own(103, start=0) == original
+
+
+async def test_a_templates_backup_gives_a_template(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, "n3", scsi0="shared:0.01,format=qcow2")
+    await nodes.run("POST", "/nodes/n3/qemu/100/template")
+    backup = {"archive": await backed_up(nodes, 100, "0"), "vmid": 101}
+    for options in ({}, {"force": 1}):
+        assert (await nodes.run("POST", "/nodes/n3/qemu", backup | options)).status == "OK"
+        config = await nodes.call("GET", "/nodes/n3/qemu/101/config")
+        assert config["template"] and "/base-101-" in config["scsi0"]
 
 
 async def test_the_loss_of_either_node_leaves_the_vm_unchanged_and_no_export(

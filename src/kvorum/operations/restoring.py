@@ -11,6 +11,7 @@ from pathlib import Path
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.config import GuestConfig
 from kvorum.interface import Context, Work
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
@@ -23,6 +24,10 @@ from kvorum.storage.rights import find_backup, require_backup
 
 IDENTITY_DEADLINE_S = 60.0
 LIVE_RESTORE = "Start the VM at once from the backup, and restore its disks while it runs."
+UNIQUE = (
+    "Give the restored guest new MAC addresses, and a VM a new UUID. By default, it gets them if another "
+    "guest has the backup's, and then also loses 'onboot' and its fixed IP addresses. 0 keeps everything."
+)
 ARCHIVE_NODE = "The node that has the backup, if that is on another node's local storage."
 
 
@@ -35,8 +40,8 @@ class RestoreOptions:
     """The backup's volume id. Root may also give the path of a file."""
     storage: str = ""
     """The storage for all restored disks. If empty, each disk is restored to its original storage."""
-    unique: bool = False
-    """Whether the network cards get new MAC addresses."""
+    unique: bool | None = None
+    """Whether the guest gets new MAC addresses and a new UUID. By default, ``beside.decided`` says."""
     force: bool = False
     """Whether to overwrite an existing guest."""
     start: bool = False
@@ -60,6 +65,16 @@ class RestoreOptions:
     """Whether a plan has decided these two. Otherwise ``undo.for_restore`` does."""
     skips_damage: bool = False
     """Whether the pieces of a VM's backup that can't be read become zeros."""
+    is_beside: bool = False
+    """Whether another guest has the backup's addresses."""
+
+    def gives_template(self, present: GuestConfig | None) -> bool:
+        """Returns whether a template's backup becomes a template. ``present`` is the overwritten guest.
+
+        An ordinary guest stays one, because a template can't go back to its snapshots.
+        """
+        is_refused = self.start or self.live or "template" in (self.changes or {})
+        return not is_refused and (present is None or present.template)
 
 
 class Restoring(ABC):

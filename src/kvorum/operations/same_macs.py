@@ -1,4 +1,4 @@
-"""Finds the guests that have the MAC addresses which an import or a restore is about to keep."""
+"""Finds the guests that have the MAC addresses which an import is about to keep."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from kvorum.core import clock
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config import Nic
-from kvorum.interface import Context, TaskLog
+from kvorum.interface import Context
 
 
 async def same_macs(ctx: Context, vmid: int, cards: Mapping[str, Nic]) -> list[str]:
@@ -24,9 +24,3 @@ async def same_macs(ctx: Context, vmid: int, cards: Mapping[str, Nic]) -> list[s
                 if mac.lower() in file.text.lower()
             ]
     return sentences
-
-
-async def note_same_macs(ctx: Context, vmid: int, cards: Mapping[str, Nic], log: TaskLog) -> None:
-    """Write ``same_macs`` to a restore's log. A warning would change the task's status."""
-    for sentence in await same_macs(ctx, vmid, cards):
-        log.line(f"Note: {sentence}")

@@ -102,7 +102,6 @@ def test_a_storage_restores_a_deleted_vm_and_a_running_one_under_a_free_id(
     press(page, "Restore")
     expect(dialog).to_have_count(0)
     form = {"vmid": "300", "archive": volume, "storage": "shared"}
-    form |= {} if is_deleted else {"unique": "1", "onboot": "0"}
     assert last_request(server) == ("POST", "/nodes/pve/qemu", form)
 
 

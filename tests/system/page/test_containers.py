@@ -269,7 +269,7 @@ def test_a_storage_gets_templates_and_images_and_restores_a_container(page: Page
     page.get_by_role("button", name="Restore vzdump-lxc").click()
     expect(page.locator("#vmid")).to_have_value("103")  # 100 is a VM
     page.get_by_role("dialog").get_by_label("Storage").select_option("local")
-    sent = {"vmid": "103", "ostemplate": backup, "restore": "1", "storage": "local", "unique": "1"}
+    sent = {"vmid": "103", "ostemplate": backup, "restore": "1", "storage": "local"}
     assert save(page, server, "Restore") == sent and last_request(server)[1] == "/nodes/pve/lxc"
 
 

@@ -362,7 +362,7 @@ class TestBackup:
         press(page, "Restore")
         expect(page.get_by_role("dialog")).to_have_count(0)
         assert last_request(server)[:2] == ("POST", "/nodes/pve/qemu")
-        assert (last_request(server)[2]["vmid"], last_request(server)[2]["unique"]) == ("950", "1")
+        assert last_request(server)[2]["vmid"] == "950" and "unique" not in last_request(server)[2]
 
         act(backup, "Delete")
         press(page, "Delete")
@@ -409,8 +409,6 @@ class TestBackup:
             "vmid": "950",
             "archive": volume,
             "archive-node": "pve2",
-            "onboot": "0",
-            "unique": "1",
         }
 
 

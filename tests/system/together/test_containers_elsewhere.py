@@ -28,8 +28,11 @@ async def test_a_container_is_restored_on_another_node(cluster: ThreeNodes) -> N
 
 
 @needs_mounts
-async def test_a_containers_restore_names_a_guest_with_its_mac(cluster: ThreeNodes) -> None:
-    await create(cluster, node="n3", net0="name=eth0,bridge=vmbr0")
+async def test_a_containers_restore_makes_no_twin(cluster: ThreeNodes) -> None:
+    await create(cluster, node="n3", net0="name=eth0,bridge=vmbr0,ip=192.0.2.5/24,gw=192.0.2.1", onboot=1)
     backup = {"ostemplate": await backed_up(cluster, 200, "0"), "restore": 1}
-    twin = await cluster.run("POST", "/nodes/n3/lxc", {**backup, "vmid": 201})
-    assert "Note: net0: CT 200 has the same MAC address" in twin.log
+    await cluster.run("POST", "/nodes/n3/lxc", {**backup, "vmid": 201})
+    original, copy = [await cluster.call("GET", f"/nodes/n3/lxc/{vmid}/config") for vmid in (200, 201)]
+    assert "onboot" not in copy and "ip=dhcp" in copy["net0"]
+    shared = {*original["net0"].split(",")} & {*copy["net0"].split(",")}
+    assert shared == {"name=eth0", "bridge=vmbr0", "type=veth"}

@@ -165,7 +165,7 @@ async def test_a_restore_brings_no_old_files_into_a_volume_without_backup(cluste
         file.write_text("")
     (root_of(cluster, "n1") / "d[a]*").chmod(0o750)
     await cluster.run("POST", "/nodes/n1/lxc/200/status/stop")
-    await cluster.call("PUT", CONFIG, {"mp0": "local:0.03125,mp=/d[a]*"})
+    await cluster.call("PUT", CONFIG, {"mp0": "local:0.03125,mp=/d[a]*,backup=0"})
     await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": "200", "storage": "local", "mode": "stop"})
     (backup,) = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
     await cluster.run("DELETE", "/nodes/n1/lxc/200")

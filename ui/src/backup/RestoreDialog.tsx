@@ -80,17 +80,12 @@ function Restore({ row, guests, type, asClone = false, onClose }: Props & { type
   const isConfirmed = !replaced || typedId === vmid;
   const submit = () =>
     attempt(async () => {
-      const identity = replaced
-        ? { force: 1, shutdown: isRunning ? 1 : undefined }
-        : returns
-          ? {}
-          : { unique: 1 };
+      const identity = replaced ? { force: 1, shutdown: isRunning ? 1 : undefined } : {};
       const options = {
         vmid,
         ...(type === "lxc" ? { ostemplate: row.volid, restore: 1 } : { archive: row.volid }),
         "archive-node": node === row.node ? undefined : row.node,
         storage: storage || undefined,
-        onboot: asClone && !replaced ? 0 : undefined,
         start: start ? 1 : undefined,
       };
       follow(await createGuest(node, { ...options, ...identity }, type));

@@ -259,7 +259,7 @@ export const deGuest: Shape<typeof enGuest> = {
       `Alle Daten von ${name} gehen verloren. Einstellungen und Daten des anderen Gasts ersetzen sie.`,
     beside: "Eine neue VM mit neuen Netzwerkadressen wird erstellt. Diese VM ändert sich nicht.",
     returns: (node) => `Die VM entsteht auf ${node} neu, mit ihren früheren Netzwerkadressen.`,
-    copy: "Eine neue VM mit neuen Netzwerkadressen wird erstellt.",
+    copy: "Eine neue VM wird angelegt. Sind die bisherigen Netzwerkadressen vergeben, werden neue verwendet.",
     sameStorage: "wie in der Sicherung",
     away: (from, to) => `Liegt die Sicherung nur auf ${from}, wird sie über das Netz an ${to} übertragen.`,
     start: "VM danach starten",

@@ -253,7 +253,7 @@ export const enGuest = {
       `All data of ${name} is lost. The other guest's settings and data replace it.`,
     beside: "A new VM is created, with new network addresses. This VM does not change.",
     returns: (node: string) => `The VM is created again on ${node}, with its former network addresses.`,
-    copy: "A new VM is created, with new network addresses.",
+    copy: "A new VM is created. It gets new network addresses if its former ones are in use.",
     sameStorage: "as in the backup",
     away: (from: string, to: string) =>
       `If only ${from} has the backup, it sends it to ${to} over the network.`,

@@ -7,7 +7,7 @@ from pydantic import Field
 from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
 from kvorum.lifecycle.power import SHUTDOWN
 from kvorum.operations.parameters import GuestPath
-from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, RestoreOptions, Restoring
+from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, UNIQUE, RestoreOptions, Restoring
 
 
 class RestoreParameters(GuestPath):
@@ -18,7 +18,7 @@ class RestoreParameters(GuestPath):
         None,
         description="The storage for all disks. By default, each disk is restored to its original storage.",
     )
-    unique: Boolean = Field(False, description="Give the VM new MAC addresses and a new SMBIOS UUID.")
+    unique: Boolean | None = Field(None, description=UNIQUE)
     force: Boolean = Field(
         False,
         description=(

@@ -21,6 +21,7 @@ from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.guests.vm_config.layout import moved_in
+from kvorum.operations import beside
 from kvorum.operations.volumes.creation import MAC_PREFIX, with_generated_values
 from kvorum.storage.names import extension
 from kvorum.vm.cloudinit.instance import NEW_INSTANCE
@@ -66,6 +67,7 @@ class Plan:
     """Warnings for the user, such as a missing bridge. They are logged before anything is written."""
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The plain text of ``cipassword`` by its hash, as far as it is known."""
+    is_of_template: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +85,7 @@ def plan_of(
     resources: NodeResources,
     *,
     unique: bool = False,
+    is_beside: bool = False,
     mac_prefix: str = MAC_PREFIX,
     changes: Mapping[str, str] | None = None,
 ) -> Plan:
@@ -116,10 +119,8 @@ def plan_of(
                 continue
             value = setting
         settings[key] = value
-    if config.template:
-        warnings.append(
-            f"the backup is of a template; run 'qm template {vmid}' to convert the restored VM to a template"
-        )
+    if is_beside:
+        settings = beside.of_copy(settings)
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = str(uuid.uuid4())
     if unique and "smbios1" in settings:
@@ -129,7 +130,9 @@ def plan_of(
     settings |= changes or {}
     settings |= _renewed_nics(config, settings, unique, mac_prefix)
     warnings += _bridge_warnings(vmid, VmConfig.parse(vmid, "").edit(settings), resources)
-    return Plan(settings, disks, cloudinit, configs.get(FIREWALL, ""), tuple(warnings), passwords)
+    return Plan(
+        settings, disks, cloudinit, configs.get(FIREWALL, ""), tuple(warnings), passwords, config.template
+    )
 
 
 def _is_foreign(config: VmConfig, devices: Mapping[str, int]) -> bool:

@@ -17,11 +17,11 @@ from kvorum.guests.gate import Kind
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.clone.template import Templates
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
 from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root, restored_filter
-from kvorum.operations.same_macs import note_same_macs
 from kvorum.operations.snapshots import undo
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
@@ -71,10 +71,11 @@ class RestoreWork(Restoring):
             ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
         )
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
-        cards = VmConfig.parse(vmid, "").edit(prepared.plan.settings).nics
+        if is_template := prepared.plan.is_of_template and options.gives_template(config):
+            settings = {**prepared.plan.settings, "template": "1"}
+            prepared = replace(prepared, plan=replace(prepared.plan, settings=settings))
 
         async def run(log: TaskLog) -> None:
-            await note_same_macs(ctx, vmid, cards, log)
             for warning in warnings:
                 log.warn(warning)
             if config is not None and registry.exists(vmid):
@@ -86,6 +87,8 @@ class RestoreWork(Restoring):
                 await self._restores.restore(
                     prepared, rate_kib_s=rate, keeping=keeping, who=ctx.identity.name, log=log
                 )
+            if is_template:
+                await ctx.service(Templates).complete(vmid, who=ctx.identity.name, log=log)
 
         return Work("qmrestore", str(options.vmid), run, result=f"VM {vmid} is restored")
 

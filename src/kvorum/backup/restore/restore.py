@@ -24,7 +24,7 @@ from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.pieces import PIECE_BYTES
-from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
+from kvorum.backup.restore.plan import CONFIG, ArchiveDisk, NodeResources, Plan, plan_of
 from kvorum.backup.restore.remote import RemoteArchive
 from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.backup.worker import client
@@ -46,6 +46,7 @@ from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations import beside
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.operations.snapshots import undo
@@ -123,9 +124,11 @@ class Restores:
         if options.live and not content.random_access:
             raise BackupError(f"'{archive}' {NO_RANDOM_ACCESS}")
         here = NodeResources(self._has_storage, self._manager.starter.resources.bridge_exists)
+        options = await beside.decided(self._registry.store, options, content.configs.get(CONFIG, ""))
         plan = await asyncio.to_thread(
             plan_of, options.vmid, content.configs, content.devices, here,
-            unique=options.unique, mac_prefix=mac_prefix, changes=options.changes,
+            unique=bool(options.unique), is_beside=options.is_beside, mac_prefix=mac_prefix,
+            changes=options.changes,
         )  # fmt: skip
         targets = self._targets(options, plan)
         return Prepared(options, archive, self._with_password(options, plan), targets, content)
@@ -167,6 +170,8 @@ class Restores:
         options, vmid = prepared.options, prepared.options.vmid
         for warning in prepared.plan.warnings:
             log.warn(warning)
+        if options.is_beside:
+            log.line(beside.NOTE)
         restoring = Operation(Kind.RESTORE, vmid, origin, who=who)
         if options.shutdown and (existing := await self._check_target_vmid(options, may_run=True)):
             await self._storages.space.check(prepared.needs(own_volumes(existing)))

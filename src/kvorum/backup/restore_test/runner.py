@@ -53,7 +53,9 @@ class RestoreTests:
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
         """Read a backup, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
-        prepared = await self._restores.prepare(RestoreOptions(vmid, str(archive), storage), archive)
+        prepared = await self._restores.prepare(
+            RestoreOptions(vmid, str(archive), storage, unique=False), archive
+        )
         return replace(prepared, plan=isolated(prepared.plan, f"{_NAME}-{vmid}"))
 
     async def run(

@@ -117,6 +117,15 @@ class Templates:
                 raise
             await self._record_disk(vmid, "")
 
+    async def complete(self, vmid: int, *, who: str, log: TaskLog) -> None:
+        """Convert the disks of a new template. A storage without base images still holds a template."""
+        try:
+            self.check(vmid)
+        except KvorumError as error:
+            log.line(f"the template allows only full clones: {error}")
+        else:
+            await self.make(vmid, who=who, log=log)
+
     def _intent(self, vmid: int) -> Intent[Conversion]:
         return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.container import inside
 from kvorum.container.volumes import ContainerVolumes
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -172,8 +172,8 @@ class Creation:
                     await firewall.overwrite(ctx.store, vmid, plan.firewall, who, log.line)
             if plan.pool:
                 await put_in_pool(ctx.store, plan.pool, vmid, who=who)
-            if config.template and not plan.is_restore:
-                await self._convert(vmid, log)
+            if config.template:
+                await ctx.service(Templates).complete(vmid, who=who, log=log)
             if plan.start:
                 await power.start(self._manager, vmid, who, log)
                 await until_installed(self._manager, vmid, log)
@@ -204,16 +204,6 @@ class Creation:
         registry.file_of(plan.replaces)  # the rights were checked against this version
         async with undo.keeping(self._ctx, vmid, log, wanted=True, is_promised=plan.is_planned):
             yield replace(plan, replaces=registry.container_config(vmid))
-
-    async def _convert(self, vmid: int, log: TaskLog) -> None:
-        """Do what ``pct template`` does. A storage without base images still holds a template."""
-        templates = self._ctx.service(Templates)
-        try:
-            templates.check(vmid)
-        except KvorumError as error:
-            log.line(f"the template allows only full clones: {error}")
-        else:
-            await templates.make(vmid, who=self._ctx.identity.name, log=log)
 
     async def _check_id(self, plan: Plan, operation: Operation, *, may_run: bool = False) -> None:
         """Raise ``KvorumError`` unless the id is free, or has the container that the plan may replace."""

@@ -17,6 +17,7 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.operations import beside
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.container.creation import Creation, Plan, with_host_managed, with_macs
 from kvorum.operations.container.restore_plan import plan_of
@@ -29,7 +30,6 @@ from kvorum.operations.rights import (
     restored_filter,
     with_lines_kept_for_root,
 )
-from kvorum.operations.same_macs import note_same_macs
 from kvorum.operations.snapshots import undo
 from kvorum.storage import StorageEntry, Storages, identities
 from kvorum.storage.prune import parse_backup_name
@@ -107,6 +107,7 @@ async def work(
         ctx.require(request.path, "VM.Allocate")
     backup, identity = await _source(ctx, options)
     options, warnings = await undo.for_restore(ctx, options, present) if present else (options, [])
+    options = await beside.decided(ctx.store, options, backup.saved.config)
     newer = await _newer_volumes(ctx, options, backup, present) if present else set()
     restored = await asyncio.to_thread(
         plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__, newer
@@ -132,7 +133,8 @@ async def work(
     async def fill(tree: inside.Tree, config: ContainerConfig, log: TaskLog) -> Mapping[str, str]:
         for warning in warnings:
             log.warn(warning)
-        await note_same_macs(ctx, vmid, {key: card.nic for key, card in config.cards.items()}, log)
+        if options.is_beside:
+            log.line(beside.NOTE)
         without = (backups.FOLDER, *restored.untouched.values(), *(f"{path}/" for path in restored.empty))
         pace = RateLimiter(rate * 1024).wait
         # Only who may create a privileged container hands an archive to a tar that is the node's root.

@@ -19,6 +19,7 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ContainerConfig, Mount, Source
 from kvorum.guests.container_config.mounts import ROOT
+from kvorum.operations import beside
 from kvorum.operations.restoring import RestoreOptions
 
 DEFAULT_STORAGE = "local"
@@ -80,11 +81,13 @@ def plan_of(
         if key not in changes:
             settings[key], warning = _from_backup(mount, merged.settings[key], options, present, has_storage)
             warnings += [f"{key}: {warning}"] if warning else []
+    if options.is_beside:
+        settings = beside.of_copy(settings) | {key: settings[key] for key in settings.keys() & changes.keys()}
     if options.unique:
         cards = {key: card for key, card in merged.cards.items() if key not in changes}
         settings |= {key: _without_mac(settings[key]) for key in cards}
-    if merged.template:
-        warnings.append(f"the backup is of a template; 'pct template {options.vmid}' makes it one again")
+    if merged.template and ("template" in changes or options.gives_template(present)):
+        settings["template"] = "1"
     raw = "".join(f"{line.key}: {line.value}".rstrip() + "\n" for line in saved.document.raw_lines())
     notes = {"description": notes} if (notes := merged.document.description) else {}
     settings_text = ContainerConfig.parse(options.vmid, "").edit(settings | notes).document.render()

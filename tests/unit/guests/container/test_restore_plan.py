@@ -132,3 +132,14 @@ def test_a_volume_without_backup_gets_no_files_unless_they_have_no_other_place()
     assert planned().empty == planned(changes={"mp1": "fast:1,mp=/cache"}).empty == {"/cache"}
     assert not planned(changes={"rootfs": "fast:8"}).empty
     assert not planned(SAVED.replace("mp=/data,", "mp=/cache/data,")).empty
+
+
+def test_a_templates_backup_gives_a_template_unless_the_container_must_run() -> None:
+    text, ordinary = f"template: 1\n{SAVED}", "rootfs: old:vm-100-disk-0\n"
+    assert planned(text).config.template and planned(text, f"template: 1\n{ordinary}").config.template
+    for plan in (
+        planned(text, start=True),
+        planned(text, ordinary),
+        planned(text, changes={"template": "0"}),
+    ):
+        assert not plan.config.template

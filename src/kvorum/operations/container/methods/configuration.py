@@ -56,7 +56,7 @@ from kvorum.operations.parameters import (
     with_settings,
     words,
 )
-from kvorum.operations.restoring import ARCHIVE_NODE, RestoreOptions
+from kvorum.operations.restoring import ARCHIVE_NODE, UNIQUE, RestoreOptions
 from kvorum.operations.rights import Request, check_may_create, check_rights, check_target
 from kvorum.operations.secret_settings import unmasked
 from kvorum.operations.volumes.unfinished import Unfinished
@@ -105,7 +105,7 @@ class ContainerCreateBase(WithSettings):
         False,
         description="Let the restore replace a stopped container that has this id. Only with 'restore'.",
     )
-    unique: Boolean = Field(False, description="Give the container new MAC addresses. Only with 'restore'.")
+    unique: Boolean | None = Field(None, description=f"{UNIQUE} Only with 'restore'.")
     bwlimit: float | None = Field(None, ge=0, description="The speed limit for a restore, in KiB/s.")
     ha_managed: Annotated[Boolean, refused("create the container, then run 'ha-manager add ct:VMID'")] = (
         Field(False, alias="ha-managed", description="Not supported here: use 'ha-manager add ct:VMID'.")

@@ -17,7 +17,7 @@ from kvorum.operations.parameters import (
     refused,
     with_settings,
 )
-from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE
+from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, UNIQUE
 
 
 class CreateBase(WithSettings):
@@ -30,9 +30,7 @@ class CreateBase(WithSettings):
         None, description="The storage for restored disks. Only with 'archive'."
     )
     pool: str | None = Field(None, description="An existing pool that the VM becomes a member of.")
-    unique: Boolean = Field(
-        False, description="Give the VM new MAC addresses and a new SMBIOS UUID. Only with 'archive'."
-    )
+    unique: Boolean | None = Field(None, description=f"{UNIQUE} Only with 'archive'.")
     bwlimit: int | None = Field(
         None,
         ge=0,
