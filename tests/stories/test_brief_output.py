@@ -33,7 +33,8 @@ async def test_everyday_tasks_show_their_steps_and_one_result(three_nodes: Three
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     first, _check, last = await run("/nodes/n1/vzdump", vmid=100, storage="shared")
     assert first == "backing up VM 100" and last.startswith("VM 100 is backed up to '")
-    first, last = await run("/nodes/n1/qemu", vmid=101, archive=last.split("'")[1], unique=1)
+    note, first, last = await run("/nodes/n1/qemu", vmid=101, archive=last.split("'")[1])
+    assert note.startswith("another guest has the backup's addresses")
     assert first.startswith("restoring scsi0 to") and last == "VM 101 is restored"
     assert await run(f"{cluster.vm(101)}/snapshot", snapname="one") == ["snapshot 'one' of VM 101 is taken"]
     lines = await run("/nodes/n1/migrateall", target="n3", vms="101")

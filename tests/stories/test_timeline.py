@@ -216,7 +216,7 @@ async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(thre
     await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "second-node": "n2"})
     await nodes.write(100, 2)
     await power(nodes, "stop")
-    (file,) = nodes.root.glob("n1/**/dump/*.vma")
+    (file,) = nodes.root.glob("n1/**/dump/*.vma.zst")
     file.write_bytes(file.read_bytes()[:-40])
     assert "restored from n2/local" in await act(nodes, "go-back", "backup"), "its size shows the damage"
     await power(nodes, "stop")

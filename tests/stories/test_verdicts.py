@@ -88,7 +88,7 @@ async def test_a_backup_on_a_lost_node_is_unknown_and_one_removed_by_hand_is_mis
     monkeypatch.setattr(backup_lister, "FOLDER_EVERY_S", 0.1)
     await cluster[HOME].boot()
     await backup_is(cluster, "backup-ok")
-    (file,) = (cluster[HOME].paths.state / "vz/dump").glob("*.vma")
+    (file,) = (cluster[HOME].paths.state / "vz/dump").glob("*.vma.zst")
     file.unlink()
     await backup_is(cluster, "backup-missing")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE, checks, overdue, owners
@@ -13,6 +14,8 @@ from kvorum.core.sections import Section
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
 from kvorum.tasks import scheduler
 
+GUEST_JOBS = (JOB_TYPE, snapshot_jobs.JOB_TYPE)
+"""The types of jobs that select guests."""
 _LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync", "/kvorum/snapshot-jobs")
 _NODE = NodeOptions(
     ("node",),
@@ -29,22 +32,25 @@ _SECOND_NODE = NodeOptions(
 
 
 def _remove_from_jobs(text: str, guest: RemovedGuest) -> str:
-    """Remove a purged guest from every job that lists it. A job left without guests is deleted."""
-    if not guest.purge:
-        return text
-    types = (JOB_TYPE, snapshot_jobs.JOB_TYPE)
+    """End a guest's exclusions, which the next guest with its id must not inherit.
+
+    A purged guest also leaves the jobs that name it. A job left without guests is deleted.
+    """
+    keys = ("vmid", "exclude") if guest.purge else ("exclude",)
     return change_sections(
-        text, lambda job: _without(job, guest.vmid) if job.type in types else job, scheduler.GUARDS.parse
+        text,
+        lambda job: without(job, guest.vmid, keys) if job.type in GUEST_JOBS else job,
+        scheduler.GUARDS.parse,
     )
 
 
-def _without(job: Section, vmid: int) -> Section | None:
-    """Returns the job with a guest removed from its ``vmid`` and ``exclude`` lists.
+def without(job: Section, vmid: int, keys: Collection[str]) -> Section | None:
+    """Returns the job with a guest removed from the lists ``keys``.
 
     Returns ``None`` if that guest was the only one that the job selected.
     """
     updated = job
-    for key in ("vmid", "exclude"):
+    for key in keys:
         vmids = re.findall(r"[^,;\s]+", job.options.get(key, ""))
         if str(vmid) not in vmids:
             continue

@@ -62,7 +62,7 @@ def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> in
         raise UsageFailure("400 --stdout writes the backup itself; redirect it to a file or a pipe")
     parent = str(parameters.get("dumpdir") or parameters.get("tmpdir") or _TEMP_DIR)
     with _temp_folder("vzdump-", parent) as folder:
-        if status := run({**remaining, "dumpdir": folder}):
+        if status := run({"compress": "0", **remaining, "dumpdir": folder}):
             return status
         archive = min((*Path(folder).glob("*.vma*"), *Path(folder).glob("*.tar*")), default=None)
         if archive is None:

@@ -116,6 +116,9 @@ def _note_container(move: Move, config: ContainerConfig) -> None:
     for key, mount in config.mounts.items():
         if mount.volume is None:
             note(Part.NOTE, "containers need these paths on this node", f"{mount.disk.file} ({vmid}: {key})")
+        elif mount.backup and not mount.is_archived:
+            volume = f"{vmid}: {mount.path} ({mount.disk.options.get('size', '?')})"
+            note(Part.NOTE, "backups here also include these volumes, unless you add backup=0", volume)
     if config.lock:
         note(
             Part.NOTE, "these containers were locked by an operation; check them, then run 'pct unlock'", vmid

@@ -126,6 +126,10 @@ class _Jobs:
             ("fleecing",),
             lambda value: re.sub(r"(?<=storage=)[^,]+", lambda id: move.storages.get(id[0], id[0]), value),
         )
+        if "compress" not in job.options:  # the old server's default, whose vzdump.conf does not move in
+            saved = move.archive.others.get("etc/vzdump.conf")
+            old = re.search(rb"(?m)^compress:[ \t]*(1|gzip|lzo|zstd)\s*$", saved.data if saved else b"")
+            job = job.changed({"compress": old[1].decode() if old else "0"})
         job, lists = self._with_guests(job)
         if lists.get("vmid") == []:
             self._leave_out("backup jobs for none of the VMs that move in", job.id)

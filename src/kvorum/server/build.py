@@ -147,6 +147,7 @@ from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
 from kvorum.tasks.archive import Archive
 from kvorum.tasks.consoles import Consoles
+from kvorum.upgrade import joined_volumes
 from kvorum.upgrade.service import Upgrade
 from kvorum.vm.machine.starter import QemuStarter
 from kvorum.vm.passthrough.host_devices import HostDevices
@@ -208,6 +209,7 @@ def build(
     expiry = services.add(Expiry, Expiry(manager, storages, get(Snapshots), ages))
     lister = BackupLister(store, storages, partial(services.checks.run_soon, "backups"))
     services.checks.add(unpruned.CHECK, lister.problems, on=[lister.listed.watch, store.on_files("jobs.cfg")])
+    services.checks.add(joined_volumes.CHECK, partial(joined_volumes.problems, store))
 
     parts = {
         "upgrade": upgrade.running(),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from dataclasses import dataclass
@@ -152,10 +153,21 @@ class Made(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     rescue: int = 0
     """The time of the rescue whose absent nodes the cluster was waiting for."""
     job: str = ""
-    """The job's id. A backup server's list lacks this field and the following."""
+    """The job's id. A backup server's list lacks this field and ``disks``."""
     user: str = ""
+    """Who has started the run. A backup server's list has only the ``user_digest``."""
     disks: dict[str, str] = {}
     """The id of each disk that has one, by its key."""
+
+    def is_by(self, user: str) -> bool:
+        """Returns whether a user has made the backup by hand. A token counts as its user."""
+        return bool(user) and not self.owner and user_digest(self.user) == user_digest(user)
+
+
+def user_digest(user: str) -> str:
+    """Returns what stands for a user in a file's name. A digest stays as it is. **A stored format.**"""
+    name = user.partition("!")[0]
+    return hashlib.sha256(name.encode(errors="replace")).hexdigest()[:32] if "@" in name else name
 
 
 class Volume(msgspec.Struct, frozen=True, kw_only=True):
@@ -263,12 +275,10 @@ DISCARD = Setting(
 """A setting of every kind of storage that creates disks."""
 APPEND_ONLY = "append-only"
 """The option of a storage whose server refuses to delete."""
-RESTRICT_DELETION = Setting(
-    "restrict-deletion", bool, label="Only administrators delete backups", advanced=True,
-    description="Deleting, pruning or unprotecting a backup needs Datastore.Allocate on this storage. Backup "
-    "jobs still prune.",
-)  # fmt: skip
-"""A setting of every kind of storage that takes backups."""
+RESTRICT_DELETION = Setting("restrict-deletion", bool)
+"""Is only accepted, because every storage keeps its users from deleting the backups of others."""
+MAX_PROTECTED_BACKUPS = Setting("max-protected-backups", int)
+"""Limits the protected backups of each guest (``pin_limit``)."""
 
 
 @dataclass(frozen=True, slots=True)

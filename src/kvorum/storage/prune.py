@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import datetime
 import re
+from collections.abc import Mapping
+from typing import TypeVar
 
 from kvorum.core import property_string
+from kvorum.core.errors import ParameterError
 from kvorum.keep.periods import PERIODS
 
 RULES = ("keep-all", "keep-last", *PERIODS)
@@ -23,6 +26,7 @@ _SERVER_NAME = re.compile(r"backup/(?P<type>vm|ct)/(?P<vmid>[0-9]+)/(?P<at>[0-9-
 _MAX_KEEP = 10_000
 YEARS = range(1900, 9000)
 """The years that a backup can have. Near the calendar's ends, times can't be converted."""
+T = TypeVar("T")
 
 
 def parse(text: str) -> dict[str, int]:
@@ -75,3 +79,15 @@ def is_of_container(volid: str) -> bool:
     """Returns whether a backup has the standard name of a container's."""
     parsed = parse_backup_name(volid)
     return parsed is not None and parsed[0] == "lxc"
+
+
+def without_maxfiles(request: Mapping[str, T]) -> dict[str, T | str]:
+    """Returns a request's options with ``prune-backups`` for ``maxfiles``. Raises ``ParameterError``."""
+    options = dict[str, T | str](request)
+    if not (count := str(options.pop("maxfiles", ""))):
+        return options
+    if options.get("prune-backups"):
+        raise ParameterError({"maxfiles": "means 'prune-backups keep-last=N'; give only one of the two"})
+    if not re.fullmatch(r"[0-9]{1,9}", count):
+        raise ParameterError({"maxfiles": f"'{count[:20]}' is not a number of backups; use 0 to keep all"})
+    return options | {"prune-backups": f"keep-last={int(count)}" if int(count) else "keep-all=1"}

@@ -14,7 +14,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.interface import Context
 from kvorum.storage import identities, names, prune
 from kvorum.storage.errors import NoVolume
-from kvorum.storage.model import RESTRICT_DELETION, Volume
+from kvorum.storage.model import Volume
 
 BACKUP = "VM.Backup"
 _RESTORE = ", who can restore it for you (qmrestore with --pool) or delete it"
@@ -128,21 +128,19 @@ async def require_backup(ctx: Context, volume: VolumeId) -> None:
         raise refusal_of_earlier(ctx, vmid, f"'{volume}'", f"{storage}, Datastore.Allocate", _RESTORE)
 
 
-def may_delete(ctx: Context, storage: str) -> bool:
-    """Returns whether a storage lets the caller delete and unpin the backups that the caller may use."""
-    from kvorum.storage.storages import Storages  # pveproxy imports this module too
-
-    entries = ctx.service(Storages).config().entries
-    is_restricted = any(entry.flag(RESTRICT_DELETION.key) for entry in entries if entry.id == storage)
-    return not is_restricted or _manages(ctx, storage)
+def may_delete(ctx: Context, storage: str, backup: Volume | None) -> bool:
+    """Returns whether the caller may delete and unpin a listed backup that the caller may use."""
+    made = backup.made if backup is not None else None
+    return _manages(ctx, storage) or (made is not None and made.is_by(ctx.identity.name))
 
 
-def require_deletion(ctx: Context, storage: str) -> None:
-    """Raise ``PermissionDenied`` unless ``may_delete`` is true."""
-    if not may_delete(ctx, storage):
+async def require_deletion(ctx: Context, volume: VolumeId) -> None:
+    """Raise ``PermissionDenied`` unless ``may_delete`` is true. Also raises ``StorageError``."""
+    storage = volume.storage
+    if not (_manages(ctx, storage) or may_delete(ctx, storage, await find_backup(ctx, volume))):
         raise PermissionDenied(
-            f"Permission check failed (/storage/{storage}, Datastore.Allocate): storage '{storage}' has "
-            f"'{RESTRICT_DELETION.key}'; ask an administrator to delete or unprotect its backups"
+            f"Permission check failed (/storage/{storage}, Datastore.Allocate): '{volume}' is not a backup "
+            "that you have made; ask an administrator to delete or unprotect it"
         )
 
 

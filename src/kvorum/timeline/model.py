@@ -163,7 +163,7 @@ def of_backups(
 ) -> list[Entry]:
     """Returns one entry for each backup, with all its places.
 
-    ``home`` is the guest's node. ``restricted`` has the storages on which the caller may not delete.
+    ``home`` is the guest's node. ``restricted`` has the volumes that the caller may not delete.
     """
     copies: dict[tuple[Backup, bool], list[tuple[Place, Volume]]] = {}
     for place, volume in found:
@@ -181,7 +181,7 @@ def of_backups(
             for place, v in group
         ]
         actions: list[Action] = ["clone", "files"] if is_earlier else ["go-back", "clone", "files"]
-        stays = all(place.protected or place.storage in restricted for place in places)
+        stays = all(place.protected or place.volid in restricted for place in places)
         entry = Entry(
             id=id, kind="backup", time=min(volume.ctime for volume in volumes), places=places,
             actions=actions if stays else [*actions, "delete"],

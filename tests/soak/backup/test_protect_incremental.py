@@ -31,7 +31,6 @@ async def test_incremental_backups_are_kept_on_two_nodes_and_tested(three_nodes:
     assert "tested backup from" in task.log and "on n2 and n3, replica on" in task.log
     (job,) = await nodes.call("GET", "/cluster/backup")
     assert (job["storage"], job["second-node"], job["restore-test-days"]) == ("local-restic", "auto", 30)
-    assert (await nodes.call("GET", "/storage/local-restic"))["restrict-deletion"]
     for node in ("n2", "n3"):
         rooms = (await nodes["n1"].call(node, "GET", f"/kvorum/nodes/{node}/protect", SURVEY))["rooms"]
         assert rooms["local"]["file_system"] == rooms["local-restic"]["file_system"] != ""

@@ -36,7 +36,7 @@ async def test_the_guests_of_both_nodes_start_as_on_the_chosen_day(
     old = three_nodes
     create_repository(folder := tmp_path / "restic")
     storage = {"storage": "offsite", "type": "restic", "repository": folder, "password": PASSWORD}
-    await old.call("POST", "/storage", storage | {"shared": 1, "append-only": 1, "restrict-deletion": 1})
+    await old.call("POST", "/storage", storage | {"shared": 1, "append-only": 1})
     for vmid, node in GUESTS.items():
         await old.create(vmid, node, scsi0="local:0.004", start=1)
     job = {

@@ -28,7 +28,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.guests.container_config import ContainerConfig
-from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection import held_disks
 from kvorum.storage import Storages
@@ -114,7 +113,7 @@ async def test_a_volume_joins_the_backups_without_a_restart(cluster: ThreeNodes)
     (root_of(cluster, "n1", key="mp0") / "data").write_text("x")
     config = await cluster.call("GET", f"{CT}/config")
     await cluster.call("PUT", f"{CT}/config", {"mp0": config["mp0"].replace(",backup=0", "")})
-    await cluster.run("POST", DUMP, {"vmid": 200})
+    await cluster.run("POST", DUMP, {"vmid": 200, "compress": "0"})
     with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         assert "./srv/data" in archive.getnames()
 
@@ -132,7 +131,7 @@ async def test_a_stopped_container_is_backed_up_pruned_and_tested(
             os.chown(path, 100_000, 100_000, follow_symlinks=False)
     await cluster.run("POST", f"{CT}/status/stop")
     await cluster.call("PUT", f"{CT}/config", {"mp0": "local:0.02,mp=/new/folder,backup=1"})
-    for more in ({"compress": "zstd"}, {"restore-test": 1}):
+    for more in ({"compress": "zstd"}, {"compress": "0", "restore-test": 1}):
         await cluster.run("POST", DUMP, {"vmid": 200, "prune-backups": "keep-last=1", **more})
     (test,) = await cluster.tasks("n1", "restoretest")
     assert "restore test passed: the container was still running" in test.log
@@ -172,7 +171,7 @@ async def test_a_direct_mount_is_backed_up_from_a_snapshot_and_runs_the_hook(clu
     (root / "before").touch()
     hook.write_text(f'#!/bin/sh\n[ $1 != post-restart ] || echo "$3 $VMTYPE $HOSTNAME" >{root}/after\n')
     hook.chmod(0o755)
-    await cluster.run("POST", DUMP, {"vmid": 200, "script": str(hook)})
+    await cluster.run("POST", DUMP, {"vmid": 200, "script": str(hook), "compress": "0"})
     assert (root / "after").read_text() == "200 lxc dns\n"
     with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         assert {"./before", "./after"} & {*archive.getnames()} == {"./before"}
@@ -192,9 +191,8 @@ async def test_a_stopped_backup_leaves_nothing(cluster: ThreeNodes) -> None:  # 
 
 async def test_a_backup_says_that_its_guest_is_elsewhere_or_has_stopped(cluster: ThreeNodes) -> None:  # noqa: F811
     await create(cluster, start=1)
-    warnings: list[str] = []
-    await cluster.answer(Identity("root@pam"), "POST", "/nodes/n2/vzdump", {"vmid": 200}, warnings=warnings)
-    assert warnings == ["guest 200 is not backed up: it is on node 'n1'; run vzdump there"]
+    with pytest.raises(TaskFailed, match="node 'n1'"):
+        await cluster.run("POST", "/nodes/n2/vzdump", {"vmid": 200})
 
     for number in range(16):
         (root_of(cluster, "n1") / f"file{number}").write_bytes(os.urandom(1 << 20))
@@ -217,7 +215,7 @@ async def test_a_job_backs_up_containers_and_reports_the_one_that_fails(cluster:
         await until(lambda: any(each["fields"]["type"] == "vzdump" for each in services.hooked))
     (report,) = (each for each in services.hooked if each["fields"]["type"] == "vzdump")
     assert report["fields"]["job-id"] == "nightly" and "broken" in report["message"]
-    assert [path.name[:15] for path in cluster.root.glob("**/vzdump-lxc-*.tar")] == ["vzdump-lxc-200-"]
+    assert [path.name[:15] for path in cluster.root.glob("**/vzdump-lxc-*.tar.zst")] == ["vzdump-lxc-200-"]
 
 
 _DAEMON = """

@@ -87,7 +87,9 @@ async def test_a_tar_archive_lacks_only_what_was_excluded(cluster: ThreeNodes) -
     (root_of(cluster, "n1", key="mp0") / "data").touch()
     for name in ("etc/old first", "etc/.hidden", ".top"):
         (root_of(cluster, "n1") / name).touch()
-    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 200, "exclude-path": ["/etc/old first", ".*"]})
+    await cluster.run(
+        "POST", "/nodes/n1/vzdump", {"vmid": 200, "compress": "0", "exclude-path": ["/etc/old first", ".*"]}
+    )
     with tarfile.open(next(cluster.root.glob("**/vzdump-lxc-200-*.tar"))) as archive:
         names = {*archive.getnames()}
     assert {"./etc/first", "./var/tmp/kept/data"} <= names

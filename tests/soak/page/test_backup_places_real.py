@@ -184,11 +184,10 @@ def test_a_repository_with_its_own_password_is_added_without_one(root: Page, clu
     root.get_by_role("button", name="Edit found").click()
     dialog.get_by_text("More settings").click()
     expect(dialog.locator("#password")).to_have_count(0)
-    dialog.locator("#restrict-deletion").check()
     dialog.locator("#append-only").check()
     submit(root, "Save")
     entry = cluster.run(cluster.nodes.call("GET", "/storage/found"))
-    assert all(entry[key] for key in ("own-password", "append-only", "restrict-deletion"))
+    assert all(entry[key] for key in ("own-password", "append-only"))
 
 
 def test_a_guest_goes_back_to_a_backup_in_another_nodes_repository(

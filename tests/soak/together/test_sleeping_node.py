@@ -89,7 +89,7 @@ async def test_seven_nights_send_no_notification_and_a_missed_waking_sends_one(h
         assert record is not None and record.replicas["100-0"] >= int(woke)
         tasks = await cluster.call("GET", "/cluster/tasks")
         assert record.since - max(task["endtime"] for task in tasks) <= 60
-        assert len([*(cluster["n2"].paths.state / "vz/dump").glob("*.vma")]) == night
+        assert len([*(cluster["n2"].paths.state / "vz/dump").glob("*.vma.zst")]) == night
         assert 100 in record.backups["local"]
         log = await cluster.call("GET", "/nodes/n1/replication/100-0/log")
         assert "compar" not in str(log), "a waking sends only the changes"

@@ -334,7 +334,7 @@ class TestBackup:
         press(page, "Back up now")
         backup = row(page, "local")
         expect(backup).to_contain_text("before the upgrade")
-        form = {"vmid": "100", "compress": "zstd", "storage": "local", "mode": "snapshot"}
+        form = {"vmid": "100", "storage": "local", "mode": "snapshot"}
         assert last_request(server) == (
             "POST",
             "/nodes/pve/vzdump",

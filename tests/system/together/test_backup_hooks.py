@@ -73,8 +73,8 @@ async def test_the_manuals_script_wakes_a_nas_for_each_job(
         tasks = await asyncio.gather(
             *(three_nodes.run("POST", "/nodes/n1/vzdump", {"vmid": vmid, **options}) for vmid in (100, 101))
         )
-    assert len(list(root.glob("nas/dump/*.vma"))) == 2
-    assert "'maxfiles' has no effect" in tasks[0].log
+    assert len(list(root.glob("nas/dump/*.vma.zst"))) == 2
+    assert "retention: keep-last=1" in tasks[0].log
     phases = [line for line in (root / "phases").read_text().splitlines() if line.startswith("job-")]
     assert phases == ["job-init|nas|", f"job-start|nas|{root}/nas/dump", f"job-end|nas|{root}/nas/dump"] * 2
     assert (await call("GET", "/storage/nas"))["disable"] == 1
@@ -221,7 +221,7 @@ async def test_a_script_that_a_node_cannot_run_is_reported_before_the_job_is_due
     assert "kvorum-trouble" not in await three_nodes.call("GET", "/cluster/backup/nightly")
 
 
-async def test_a_storage_says_that_maxfiles_has_no_effect(three_nodes: ThreeNodes) -> None:
+async def test_a_storages_maxfiles_means_keep_last(three_nodes: ThreeNodes) -> None:
     daemon, new = (
         three_nodes["n1"].daemon,
         {"storage": "usb", "type": "dir", "path": f"{three_nodes.root}/usb"},
@@ -229,4 +229,5 @@ async def test_a_storage_says_that_maxfiles_has_no_effect(three_nodes: ThreeNode
     for verb, path, values in (("POST", "/storage", new), ("PUT", "/storage/shared", {})):
         fields = [*values.items(), ("maxfiles", "3")]
         answer = await daemon.caller.answer(daemon.router.match(verb, path), Identity("root@pam"), fields)
-        assert "'maxfiles' is ignored; write 'prune-backups keep-last=N'" in "".join(answer.warnings)
+        entry = await three_nodes.call("GET", path if verb == "PUT" else "/storage/usb")
+        assert entry["prune-backups"] == "keep-last=3" and "maxfiles" not in f"{entry}{answer.warnings}"

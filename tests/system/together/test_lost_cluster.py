@@ -105,7 +105,7 @@ async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nod
 
         await new.wait(new["n1"].service(HostGuests).start_onboot_guests())
         await new.run("POST", VZDUMP, job)
-        assert len(list(old.root.glob("shared/dump/*-101-*.vma"))) == 2 and not new.runs_on(100)
+        assert len(list(old.root.glob("shared/dump/*-101-*.vma.zst"))) == 2 and not new.runs_on(100)
         assert sorted(await new.codes()) == ["settings-paused", "settings-waiting"]
         assert len(await new.call("GET", PATH)) == 1
         await new.run("POST", f"{PATH}/release")

@@ -1,4 +1,4 @@
-"""Tries each way in which a guest's user could delete backups from a storage with ``restrict-deletion``."""
+"""Tries each way in which a guest's user could delete the backups of others, and a run's other limits."""
 
 from __future__ import annotations
 
@@ -9,20 +9,17 @@ from system.together.test_second_place import create, files, owed
 from three_nodes import Task, ThreeNodes, until
 
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.jobs.overdue import BackupState
+from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.places.copier import TASK
-from kvorum.core.errors import PermissionDenied
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.core.errors import KvorumError, PermissionDenied
 
 USER, STORAGE = "ann@pve", "/nodes/n1/storage/local"
 
 
 async def grant(nodes: ThreeNodes, path: str, role: str) -> None:
     await nodes.call("PUT", "/access/acl", {"path": path, "roles": role, "users": USER})
-
-
-async def restrict(nodes: ThreeNodes, is_on: int = 1) -> None:
-    await nodes.call("PUT", "/storage/local", {"restrict-deletion": is_on, "prune-backups": "keep-last=1"})
 
 
 async def back_up(nodes: ThreeNodes, **options: object) -> Task:
@@ -37,51 +34,64 @@ async def nodes(three_nodes: ThreeNodes) -> ThreeNodes:
     await three_nodes.call("POST", "/access/users", {"userid": USER})
     await grant(three_nodes, "/vms/100", "PVEVMUser")
     await grant(three_nodes, "/storage", "PVEDatastoreUser")
-    await restrict(three_nodes)
+    await three_nodes.call("PUT", "/storage/local", {"prune-backups": "keep-last=1"})
     return three_nodes
 
 
-def test_each_kind_for_backups_has_the_setting() -> None:
-    for kind in KINDS.values():
-        has_setting = any(each.key == "restrict-deletion" for each in kind.settings)
-        assert has_setting == ("backup" in kind.supported_content), kind.type
+def contents(nodes: ThreeNodes) -> list[str]:
+    return [f"{STORAGE}/content/{quote(f'backup/{name}', '')}" for name in files(nodes, "n1")]
 
 
-@pytest.mark.parametrize("release", ["setting", "right"])
-async def test_a_user_deletes_unpins_and_prunes_nothing(nodes: ThreeNodes, release: str) -> None:
-    for _ in range(3):
-        task = await back_up(nodes)
-    assert task.status == "OK" and "prunes nothing on storage 'local'" in task.log
-    pinned, other, _ = (f"{STORAGE}/content/{quote(f'backup/{name}', '')}" for name in files(nodes, "n1"))
-    await nodes.call("PUT", pinned, {"protected": 1}, user=USER)
+async def test_a_user_deletes_unpins_and_prunes_only_the_own_backups(nodes: ThreeNodes) -> None:
+    for protected in (1, 0):
+        await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "protected": protected})
+    pinned, other = contents(nodes)
+    await back_up(nodes)
+    await back_up(nodes, remove=0)
+    await nodes.run("DELETE", f"{STORAGE}/prunebackups", {"vmid": 100}, user=USER)
+    await back_up(nodes)
+    *roots, own = contents(nodes)
+    assert roots == [pinned, other]
     await nodes.call("PUT", other, {"protected": 0, "notes": "mine"}, user=USER)
-    ways = (
-        ("PUT", pinned, {"protected": 0}),
-        ("DELETE", other, {}),
-        ("DELETE", f"{STORAGE}/prunebackups", {"vmid": 100}),
-    )
-
-    async def deletable() -> int:
-        entries = (await nodes.call("GET", "/kvorum/guests/100/timeline", user=USER))["entries"]
-        return sum("delete" in each["actions"] for each in entries)
-
+    ways = (("PUT", pinned, {"protected": 0}), ("DELETE", other, {}))
     for way in ways:
-        with pytest.raises(PermissionDenied, match="restrict-deletion"):
+        with pytest.raises(PermissionDenied, match="not a backup that you have made"):
             await nodes.call(*way, user=USER)
-    assert not await deletable() and len(files(nodes, "n1")) == 3
+    entries = (await nodes.call("GET", "/kvorum/guests/100/timeline", user=USER))["entries"]
+    assert sum("delete" in each["actions"] for each in entries) == 1
+    for protected in (1, 0):
+        await nodes.call("PUT", own, {"protected": protected}, user=USER)
+    await nodes.run("DELETE", own, user=USER)
 
-    await (
-        restrict(nodes, 0) if release == "setting" else grant(nodes, "/storage/local", "PVEDatastoreAdmin")
-    )
-    assert await deletable() == 2
+    await grant(nodes, "/storage/local", "PVEDatastoreAdmin")
     await nodes.call(*ways[0], user=USER)
-    for way in ways[1:]:
-        await nodes.run(*way, user=USER)
-    assert len(files(nodes, "n1")) == 1
-    assert "prunes nothing" not in (await back_up(nodes)).log and len(files(nodes, "n1")) == 1
+    await nodes.run(*ways[1], user=USER)
+    assert contents(nodes) == [pinned]
 
 
-async def test_a_users_late_copy_prunes_nothing_but_a_job_does(nodes: ThreeNodes) -> None:
+async def test_a_storage_limits_a_guests_pins(nodes: ThreeNodes) -> None:
+    await nodes.call("PUT", "/storage/local", {"max-protected-backups": 1})
+    await back_up(nodes, protected=1)
+    request = {"vmid": 100, "storage": "local", "protected": 1}
+    task = await nodes.wait(await nodes.call("POST", "/nodes/n1/vzdump", request))
+    assert task.status == "WARNINGS: 1" and "the new backup is not protected" in task.log
+    first, second = contents(nodes)
+    await nodes.call("PUT", first, {"protected": 1})
+    with pytest.raises(KvorumError, match="max-protected-backups 1"):
+        await nodes.call("PUT", second, {"protected": 1})
+
+
+async def test_a_guest_of_another_node_fails_the_run_but_not_its_verdict(nodes: ThreeNodes) -> None:
+    await nodes.create(101, "n2")
+    task = await nodes.wait(
+        await nodes.call("POST", "/nodes/n1/vzdump", {"vmid": "101,100", "storage": "local"})
+    )
+    assert task.status == "job errors" and "node 'n2'" in task.log and len(files(nodes, "n1")) == 1
+    assert not last_backups(nodes["n1"].store).get(101, BackupState()).last_failure
+
+
+async def test_a_users_late_copy_prunes_only_the_own_backups(nodes: ThreeNodes) -> None:
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local", "second-node": "n2"})
     await back_up(nodes, **{"second-node": "n2"})
     await nodes["n2"].kill()
     await back_up(nodes, **{"second-node": "n2"})
@@ -97,11 +107,4 @@ async def test_a_users_late_copy_prunes_nothing_but_a_job_does(nodes: ThreeNodes
     for _ in range(2):
         await start_job(nodes["n1"].daemon.services, store, backup_jobs(store)["nightly"])
         await nodes.tasks("n1", "vzdump")
-    assert len(files(nodes, "n1")) == len(files(nodes, "n2")) == 3, "the user's two, and the job's newest"
-
-
-async def test_a_users_run_prunes_only_its_unrestricted_place(nodes: ThreeNodes) -> None:
-    await nodes.call("PUT", "/storage/shared", {"prune-backups": "keep-last=1"})
-    for _ in range(2):
-        await back_up(nodes, storage="shared", **{"second-storage": "local"})
-    assert len(files(nodes, "n1")) == 2 and len(list(nodes.root.glob("shared/dump/*.vma"))) == 1
+    assert len(files(nodes, "n1")) == len(files(nodes, "n2")) == 3, "the newest of root, the user and the job"

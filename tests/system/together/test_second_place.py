@@ -37,7 +37,7 @@ def folder(nodes: ThreeNodes, node: str) -> Path:
     return nodes[node].paths.state / "vz/dump"
 
 
-def files(nodes: ThreeNodes, node: str, pattern: str = "*.vma") -> list[str]:
+def files(nodes: ThreeNodes, node: str, pattern: str = "*.vma.zst") -> list[str]:
     return sorted(path.name for path in folder(nodes, node).glob(pattern))
 
 

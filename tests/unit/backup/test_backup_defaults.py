@@ -55,7 +55,7 @@ async def test_storage_rules_override_the_nodes_file_which_overrides_the_default
 async def test_without_a_file_the_built_in_defaults_apply(tmp_path: Path) -> None:
     ctx = await world(tmp_path, "")
     result = await defaults(ctx, DefaultsParameters(node="n1"))
-    assert (result["mode"], result["compress"], result["prune-backups"]) == ("snapshot", "0", "keep-all=1")
+    assert (result["mode"], result["compress"], result["prune-backups"]) == ("snapshot", "zstd", "keep-all=1")
 
 
 async def test_a_user_without_rights_on_the_node_sees_none_of_its_paths(tmp_path: Path) -> None:

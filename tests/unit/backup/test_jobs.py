@@ -113,11 +113,13 @@ async def test_a_job_is_created_changed_and_deleted() -> None:
     assert await jobs.backup_list(ctx, NoParameters()) == []
 
 
-async def test_a_job_with_maxfiles_gets_a_warning() -> None:
+async def test_a_job_with_maxfiles_keeps_that_many_backups() -> None:
     ctx = context()
     await jobs.create(ctx, CreateParameters.model_validate({"schedule": "21:00", "all": 1, "maxfiles": 2}))
-    (warning,) = ctx.warnings
-    assert "'maxfiles' has no effect" in warning and "keep-last=2" in warning
+    text = ctx.store.read("jobs.cfg").text
+    assert "prune-backups keep-last=2" in text and "maxfiles" not in text and not ctx.warnings
+    with pytest.raises(ParameterError, match="only one of the two"):
+        CreateParameters.model_validate({"maxfiles": 2, "prune-backups": "keep-all=1"}).settings()
 
 
 async def test_a_new_job_gets_defaults_that_no_client_reads_as_its_own() -> None:

@@ -63,7 +63,7 @@ def test_a_backup_goes_to_standard_output_and_its_log_does_not(tmp_path, monkeyp
     def run(parameters: backup_pipe.Parameters) -> int:
         (Path(str(parameters["dumpdir"])) / name).write_bytes(b"backup")
         (Path(str(parameters["dumpdir"])) / "vzdump-qemu-100.log").write_bytes(b"log")
-        assert parameters.keys() == {"vmid", "dumpdir"}
+        assert parameters.keys() == {"vmid", "dumpdir", "compress"} and parameters["compress"] == "0"
         return 0
 
     assert backup_pipe.write_backup({"vmid": ["100"], "stdout": "1", "storage": "nas"}, run) == 0

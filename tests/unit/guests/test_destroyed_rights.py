@@ -146,4 +146,5 @@ async def test_purge_takes_the_guest_out_of_backup_jobs(tenants: Tenants, purge:
     params = configuration.DestroyParameters.model_validate({"node": "n1", "vmid": MINE, "purge": purge})
     await (await configuration.destroy(ctx, params)).run(Lines())
     file = tenants.store.read("jobs.cfg")
-    assert file is not None and file.text == (JOBS_LEFT if purge else JOBS)
+    named = JOBS.replace("exclude 100,200", "exclude 200").replace("exclude 100", "all 1")
+    assert file is not None and file.text == (JOBS_LEFT if purge else named)

@@ -70,7 +70,7 @@ def test_two_servers_with_400_gb_each_get_tested_incremental_backups_on_both() -
         assert kinds(guest) == ["add-storage", "schedule", "back-up", "test"] and not guest.backup.warnings
         assert guest.backup.steps[0].settings == {
             "storage": "local-restic", "type": "restic", "repository": "/vz/dump/restic",
-            "own-password": "1", "restrict-deletion": "1",
+            "own-password": "1",
         }  # fmt: skip
         wanted = {"storage": "local-restic", "second-node": "auto", "prune-backups": RETENTION}
         assert job(guest).items() >= (wanted | {"restore-test": "1", "restore-test-days": "30"}).items()

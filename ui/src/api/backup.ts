@@ -62,7 +62,7 @@ async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow
 
 /** Backs a guest up. Returns the UPID of the task. */
 export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
-  runOn(node, { vmid, compress: "zstd", ...options }).finally(() => void refreshAll());
+  runOn(node, { vmid, ...options }).finally(() => void refreshAll());
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>

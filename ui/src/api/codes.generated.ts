@@ -215,6 +215,7 @@ export const PROBLEMS: Readonly<Partial<Record<string, Declared>>> = {
   "update-proxmox-repository": {"view": {"node": "updates"}},
   "update-refresh-failing": {"view": {"node": "updates"}, "quotes": true},
   "versions-differ": {"view": {"datacenter": "nodes"}},
+  "volumes-join-backups": {"view": {"datacenter": "backups"}},
   "without-root": {},
 };
 
@@ -431,6 +432,7 @@ export const PROBLEM_TEXTS: Readonly<Record<string, string>> = {
   "update-proxmox-repository": "|Remove Proxmox's entries from {files}, and check for updates again.",
   "update-refresh-failing": "|Check the node's repositories and its way to them, and check for updates again.",
   "versions-differ": "|",
+  "volumes-join-backups": "|Check that the backups' storages have the space. You can leave a volume out under its container's Resources.",
   "without-root": "|",
 };
 

@@ -166,7 +166,7 @@ function Backup(props: FormProps) {
       [...runs.values()],
       ([{ node }]) => node,
       async (guests) => {
-        const options = { vmid: idsOf(guests).join(), storage, compress: "zstd", ...copiesOf(guests[0]) };
+        const options = { vmid: idsOf(guests).join(), storage, ...copiesOf(guests[0]) };
         const answer = await runOn(guests[0].node, options);
         for (const { vmid } of guests) upids.set(vmid, answer.startsWith("UPID:") ? answer : undefined);
       },

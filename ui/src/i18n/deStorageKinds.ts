@@ -25,9 +25,6 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   Retention: "Aufbewahrung",
   "Which backups to keep. Without rules, all are kept.":
     "Welche Sicherungen erhalten bleiben. Ohne Regeln bleiben alle erhalten.",
-  "Only administrators delete backups": "Nur Administratoren löschen Sicherungen",
-  "Deleting, pruning or unprotecting a backup needs Datastore.Allocate on this storage. Backup jobs still prune.":
-    "Wer eine Sicherung löschen oder ihren Schutz aufheben will, braucht Datastore.Allocate auf diesem Storage. Sicherungsjobs räumen weiterhin auf.",
   "Trims for new disks": "Trim für neue Festplatten",
   "Give a VM's new disk the option discard=on, unless its request says otherwise.":
     "Neue Festplatten von VMs erhalten die Option discard=on, wenn nichts anderes angegeben wird.",

@@ -12,7 +12,7 @@ from kvorum.access.checks import SYNC_JOB
 from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE, coverage, scripts, settings
 from kvorum.backup.methods.jobs import JobId, JobParameters
-from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters
 from kvorum.backup.methods.snapshot_jobs import JobSettings
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.core.calendar_event import CalendarEvent
@@ -24,6 +24,7 @@ from kvorum.store import restore_marker
 from kvorum.tasks.scheduler import GUARDS
 
 CRON_FILE = "vzdump.cron"
+_MAXFILES = "'maxfiles' has no effect in this file; write 'prune-backups keep-last={}' instead"
 _DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
@@ -35,7 +36,7 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         yield Problem(job.line, visible(cause), fatal=True)
     yield from _guests(job, known)
     if "maxfiles" in options:
-        yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
+        yield Problem(job.line_of("maxfiles"), visible(_MAXFILES.format(options["maxfiles"])))
     storages = dict.fromkeys(("second-storage", "offsite-storage"), Named.BACKUP_STORAGE)
     for key, kind in {"second-node": Named.NODE, **storages}.items():
         if options.get(key, AUTO) != AUTO:  # the job still makes the first copy

@@ -13,7 +13,7 @@ from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs, coverage, new_job
 from kvorum.backup.jobs import owners as job_owners
 from kvorum.backup.jobs.settings import structured
-from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.backup.vzdump.options import Second
@@ -367,8 +367,6 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
     if settings.get("settings") == "1" and "dumpdir" in settings:
         raise ParameterError({"settings": "needs 'storage'; it can't be used with 'dumpdir'"})
-    if "maxfiles" in settings:
-        ctx.warnings.append(MAXFILES.format(settings["maxfiles"]))
 
 
 async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None:

@@ -46,7 +46,6 @@ Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(
 CONTAINERS = "Has no effect: Kvorum reads a container's volumes from a point in time."
 CHOOSE_GUESTS = "choose the guests in exactly one way: by their ids, by 'pool' or by 'all' (with 'exclude')"
 """The error for a backup that does not select its guests in exactly one way."""
-MAXFILES = "'maxfiles' has no effect and removes no backup; use 'prune-backups keep-last={}' instead"
 
 
 def format_value(value: object) -> str:
@@ -115,7 +114,8 @@ class BackupParameters(Parameters):
     compress: Literal["0", "1", "gzip", "lzo", "zstd"] | None = Field(
         None,
         description=(
-            "How to compress a backup file: gzip, lzo or zstd. 0 means no compression, and 1 means zstd. "
+            "How to compress a backup file: gzip, lzo or zstd. 1 means zstd, which is the default, except "
+            "with 'stdout'. With 0, the file has no compression and no checksums. "
             "Ignored on a restic or pbs storage."
         ),
     )
@@ -194,7 +194,7 @@ class BackupParameters(Parameters):
         alias="settings",
         description="Also back up /etc/pve and the nodes' own files, encrypted. See 'pvecm settings key'.",
     )
-    maxfiles: int | None = Field(None, ge=1, description="Has no effect: use 'prune-backups keep-last=N'.")
+    maxfiles: int | None = Field(None, ge=1, description="An older way to write 'prune-backups keep-last=N'.")
     fleecing: str | None = Field(
         None,
         description=(
@@ -242,4 +242,4 @@ class BackupParameters(Parameters):
 
     def explicit_options(self) -> dict[str, object]:
         """Returns the options that the caller has set, keyed by their names in the API."""
-        return self.model_dump(by_alias=True, exclude_none=True)
+        return prune.without_maxfiles(self.model_dump(by_alias=True, exclude_none=True))

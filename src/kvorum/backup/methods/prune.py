@@ -78,7 +78,8 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
         commands=(Command("pvesm prune-backups", "storage"),))  # fmt: skip
 async def remove(ctx: Context, p: PruneParameters) -> Work:
     """Remove the backups on a storage that the retention rules don't keep, whichever job has made them.
-    Renamed backups are always kept, and so are those that are protected here or in another place.
+    Renamed backups are always kept, and so are those that are protected here or in another place. Without
+    Datastore.Allocate, only the backups that you have made count.
     """
     acl_path = f"/storage/{p.storage}"
     may_prune_guest = p.vmid is not None and ctx.allowed(acl_path, "Datastore.AllocateSpace") and ctx.allowed(
@@ -86,7 +87,6 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     )  # fmt: skip
     if not may_prune_guest:
         ctx.require(acl_path, "Datastore.Allocate")
-    rights.require_deletion(ctx, p.storage)
     rules = _rules(ctx, p)
     ctx.service(Storages).get(p.storage)
     pruner = ctx.service(Pruner)
@@ -143,7 +143,10 @@ async def _marked(
         each.name: each for each in ctx.service(Pruner).copies(Place(p.storage, ctx.store.node), volumes)
     }
     rescue = rescue_marker.pending(ctx.store)
-    permits = backups.of_command(list(copies.values()), rules, rescue.time if rescue else 0)
+    own = {each.volid for each in volumes if rights.may_delete(ctx, p.storage, each)}
+    permits = backups.of_command(
+        [copies[name] for name in copies if name in own], rules, rescue.time if rescue else 0
+    )
     expired = {copy.name: (copy, permit) for copy, permit in permits.items()}
     rows = []
     for volume in volumes:

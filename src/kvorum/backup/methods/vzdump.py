@@ -16,7 +16,7 @@ from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import backup_jobs, watch
 from kvorum.backup.jobs import owners as job_owners
-from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore.requests import find_archive
@@ -52,7 +52,7 @@ from kvorum.interface import (
 from kvorum.interface.decode import Decoder
 from kvorum.keep.backups import BY_HAND
 from kvorum.operations.secret_settings import masked_file
-from kvorum.storage import Storages, rights
+from kvorum.storage import Storages
 from kvorum.storage.prune import parse_backup_name
 from kvorum.store import Store, restore_marker
 from kvorum.tasks import TaskRunner
@@ -60,7 +60,6 @@ from kvorum.tasks.log_file import one_line
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
-_UNPRUNED = "this run prunes nothing on storage '{}', because that needs Datastore.Allocate there"
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 _ADMIN_ONLY = ("bwlimit", "ionice", "performance", "settings", "job-id")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
@@ -68,7 +67,7 @@ _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", 
 
 
 class VzdumpParameters(BackupParameters):
-    node: NodeName = Field(description="The node that makes the backups. Guests on other nodes are skipped.")
+    node: NodeName = Field(description="The node that makes the backups.")
     job_id: str | None = Field(
         None,
         alias="job-id",
@@ -108,7 +107,8 @@ class ExtractParameters(Parameters):
         commands=(Command("vzdump", "vmid..."),))  # fmt: skip
 async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     """Back up the selected guests of a node.
-    If none of them is on the node, the result is 'OK', and no task starts.
+    The task fails for a named guest that is on another node, after it has backed up the others. If a job,
+    a pool or 'all' selects no guest of the node, the result is 'OK', and no task starts.
     """
     if p.stop:
         return await _stop(ctx)
@@ -126,7 +126,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         each for each in options.storages if not ctx.allowed(f"/storage/{each}", "Datastore.Allocate")
     )
     owner = job_owners.of_jobs(ctx.store).get(options.job_id, BY_HAND)
-    options = replace(options, unmanaged=tuple(unmanaged), owner=owner)
+    options = replace(options, unmanaged=tuple(unmanaged), user=ctx.identity.name, owner=owner)
     if options.storage:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in requested:
@@ -150,9 +150,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
 
     async def run(log: TaskLog) -> None:
         remarks = await asyncio.to_thread(ctx.service(DefaultsFile).ignored)
-        remarks += [] if p.maxfiles is None else [MAXFILES.format(p.maxfiles)]
         remarks += [f"no backup is pruned {restore_marker.UNTIL}"] if is_paused else []
-        remarks += [_UNPRUNED.format(each) for each in options.unmanaged if not rights.may_delete(ctx, each)]
         for message in remarks:
             log.line(f"INFO: {message}")
         try:
@@ -211,7 +209,8 @@ async def start_job(services: Services, store: Store, job: Section, user: str = 
     Returns the task's id, or "" if there is nothing to do. A job always has root's rights, and ``user`` only
     owns the task. Raises ``KvorumError`` if the backup can't be started.
     """
-    field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
+    field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()}
+    field_names -= {"stop", "maxfiles"}  # the API stores 'maxfiles' as 'prune-backups'
     options = {key: value for key, value in job.options.items() if key in field_names}
     if paths := job.values("exclude-path"):  # Proxmox VE writes a line for each
         options["exclude-path"] = ",".join(paths)
@@ -279,7 +278,7 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     """Returns the ids of the guests that the request selects on this node.
 
     If the request lists an id that exists on no node, that id is included too, so that its backup is reported
-    as failed.
+    as failed. So is a guest of another node, except in a job, which runs on all nodes.
     """
     owner_of, node = owners(ctx.store.guests()), ctx.store.node
     if p.cluster_settings and not (_selections(p) or p.job_id):
@@ -289,11 +288,7 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
     if p.vmid is not None:
         for vmid in p.vmid:
             ctx.require(f"/vms/{vmid}", "VM.Backup")
-            if not p.job_id and (owner := owner_of.get(int(vmid), node)) != node:  # a job runs on all nodes
-                ctx.warnings.append(
-                    f"guest {vmid} is not backed up: it is on node '{owner}'; run vzdump there"
-                )
-        return [int(vmid) for vmid in p.vmid if owner_of.get(int(vmid), node) == node]
+        return [int(vmid) for vmid in p.vmid if not p.job_id or owner_of.get(int(vmid), node) == node]
     local = [vmid for vmid, owner in owner_of.items() if owner == node and not is_test_vm(vmid)]
     if p.pool is not None:
         if (pool := read_users(ctx.store).pools.get(p.pool)) is None:

@@ -22,7 +22,6 @@ from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import StorageError, Storages, Volume, backup_news, pins, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.identities import ORIGINAL
-from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.store import Store, rescue_marker
 
@@ -82,7 +81,9 @@ class Pruner:
         if options.rules:
             rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
             log.line(detail(f"prune older backups with retention: {rules}"))
-        found = await asyncio.gather(*(self._of_guest(places, subject, first) for _, places, _ in scopes))
+        found = await asyncio.gather(
+            *(self._of_guest(places, subject, first, options) for _, places, _ in scopes)
+        )
         sides = [
             Side(copies, rules, self._heirs(subject[1], storage, options))
             for copies, (storage, _, rules) in zip(found, scopes, strict=True)
@@ -125,8 +126,6 @@ class Pruner:
             return {}
         with contextlib.suppress(KvorumError, ValueError):  # an unusable storage is not pruned
             entry = self._storages.config().get(storage)
-            if storage in options.unmanaged and entry.flag(RESTRICT_DELETION.key):
-                return {}
             if isinstance(kind := self._storages.open(entry), Backups) and kind.keeps_all:
                 return {}
             if options.offsite is not None and storage == options.offsite.storage:
@@ -175,13 +174,20 @@ class Pruner:
         return places
 
     async def _of_guest(
-        self, places: Collection[Place], subject: tuple[str, int, str], first: Place
+        self, places: Collection[Place], subject: tuple[str, int, str], first: Place, options: BackupOptions
     ) -> list[Copy]:
         type, vmid, identity = subject
 
         async def in_one(place: Place) -> list[Copy]:
             try:
-                copies = self.copies(place, await self._lister.listed(place, vmid, first.storage))
+                listed = await self._lister.listed(place, vmid, first.storage)
+                if place.storage in options.unmanaged and options.owner == backups.BY_HAND:
+                    listed = [
+                        each
+                        for each in listed
+                        if each.unreadable or (each.made and each.made.is_by(options.user))
+                    ]
+                copies = self.copies(place, listed)
             except KvorumError:
                 if place == first:
                     raise

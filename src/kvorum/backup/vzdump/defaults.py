@@ -52,9 +52,10 @@ BackupDefaults = TypedDict(
 """The options of a backup, with their names in vzdump.conf."""
 
 BUILT_IN: dict[str, object] = {
-    "all": False, "bwlimit": 0, "compress": "0", "ionice": 7, "lockwait": 180, "mailnotification": "always",
-    "mode": "snapshot", "notification-mode": "auto", "pigz": 0, "prune-backups": "keep-all=1", "quiet": False,
-    "remove": True, "stdexcludes": True, "stop": False, "stopwait": 10, "zstd": 1,
+    "all": False, "bwlimit": 0, "compress": "zstd", "ionice": 7, "lockwait": 180,
+    "mailnotification": "always", "mode": "snapshot", "notification-mode": "auto", "pigz": 0,
+    "prune-backups": "keep-all=1", "quiet": False, "remove": True, "stdexcludes": True, "stop": False,
+    "stopwait": 10, "zstd": 1,
 }  # fmt: skip
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"protected", "quiet", "remove", "stdexcludes"})

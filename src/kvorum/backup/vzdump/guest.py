@@ -8,6 +8,7 @@ import logging
 import time
 import uuid
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from kvorum.backup.errors import BackupError
@@ -45,7 +46,7 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.disk_faults import known_damage
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import PointInTime, PointsInTime
-from kvorum.storage import Volume, identities
+from kvorum.storage import Volume, identities, pin_limit
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.model import Made
@@ -214,6 +215,13 @@ class GuestBackups:
         if reason := await room.shortage(self._storages, kind.id, size):
             raise room.refusal(reason)
         return listed
+
+    async def within_pin_limit(self, vmid: int, options: BackupOptions, log: InfoLog) -> BackupOptions:
+        """Returns the options without ``protected`` at the storage's limit. Raises ``KvorumError``."""
+        if options.protected and (reason := await pin_limit.refusal(self._storages, options.storage, vmid)):
+            log.warn(f"the new backup is not protected: {reason}")
+            return replace(options, protected=False)
+        return options
 
     async def data_bytes(self, vmid: int) -> int:
         """Returns the data on the disks that a guest's backup includes. Raises ``KvorumError``."""

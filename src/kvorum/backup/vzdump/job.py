@@ -120,6 +120,9 @@ class BackupJobs:
             await self._reporter.notify_ended(job.recipients, results, command, error, scope)
             saved = {result.vmid for result in results if result.file}
             failed = [vmid for vmid in job.vmids if vmid not in saved]
+            if not job.options.job_id:  # a call on the wrong node says nothing about a guest's backups
+                here = (None, self._manager.store.node)
+                failed = [vmid for vmid in failed if self._manager.registry.owner(vmid) in here]
             await self._reporter.record_failure(failed, job.options.job_id)
         except Exception:
             logging.getLogger(__name__).exception("the backup's notification")
@@ -204,6 +207,7 @@ class BackupJobs:
             await hook.run("backup-start", *hook_args)
             has_failed = self._reporter.has_failed(vmid, options.job_id)
             listed = await self._backups.make_room(vmid, options, log, has_failed=has_failed)
+            options = await self._backups.within_pin_limit(vmid, options, log)
             target = await self._backups.target(vmid, options, who, listed)
             if job.twins is not None:
                 job.owed.append(target.volid)

@@ -79,6 +79,8 @@ class BackupOptions:
     """Whether the newest backup that has passed its test stays."""
     unmanaged: tuple[str, ...] = ()
     """The storages on which the run's user lacks ``Datastore.Allocate``."""
+    user: str = ""
+    """Who has started the run. On ``unmanaged`` storages, a run by hand prunes only that user's backups."""
     owner: str = BY_HAND
     """Whose backups the run makes and prunes (``jobs.owners``)."""
 

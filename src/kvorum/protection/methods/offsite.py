@@ -109,4 +109,4 @@ def _new_storage(ctx: Context, p: OffsiteParameters) -> dict[str, object]:
             {"prune-backups": "only its server can prune an append-only place; leave this out"}
         )
     rules = {"append-only": 1} if given.pop("append-only", None) else {"prune-backups": RETENTION}
-    return {"storage": p.storage, "type": "restic", "restrict-deletion": 1, **rules, **given}
+    return {"storage": p.storage, "type": "restic", **rules, **given}

@@ -80,7 +80,7 @@ def _full(code: WarningCode, reason: str, value: str) -> Caution:
 
 def adding(guest: GuestFacts, storage: Storage) -> Step:
     settings = {"storage": storage.id, "type": "restic", "repository": storage.repository}
-    settings |= {"own-password": "1", "restrict-deletion": "1"}
+    settings |= {"own-password": "1"}
     settings |= {"nodes": storage.only_nodes} if storage.only_nodes else {}
     text = f"add the storage {storage.id} for incremental backups"
     nodes = [guest.node] if storage.only_nodes else []  # the node that adds a storage tests it

@@ -35,7 +35,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.result_schema import Marked
 from kvorum.keep.permit import NOTHING
-from kvorum.storage import named_by, old_keys
+from kvorum.storage import named_by, old_keys, prune
 from kvorum.storage.config import (
     COMMON_KEYS,
     CONTENT_TYPES,
@@ -176,7 +176,8 @@ class StorageSettings(Parameters):
         Passwords and the keys in ``exclude`` are omitted. An empty value means that the setting is to be
         removed.
         """
-        values = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
+        given = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
+        values = prune.without_maxfiles(given)
         return {
             key: _text(value) for key, value in values.items() if key not in exclude | {"storage", *SECRETS}
         }

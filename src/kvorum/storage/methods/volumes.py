@@ -33,7 +33,7 @@ from kvorum.interface import (
 )
 from kvorum.keep import rules
 from kvorum.keep.permit import Thing
-from kvorum.storage import backup_news, identities, names, rights
+from kvorum.storage import backup_news, identities, names, pin_limit, prune, rights
 from kvorum.storage.backup_news import News
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
@@ -238,27 +238,31 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
     protected = p.protected
-    may_unpin = rights.may_delete(ctx, volume.storage)
+    backup = await rights.find_backup(ctx, volume) if protected is False else None
+    may_unpin = rights.may_delete(ctx, volume.storage, backup)
     if protected is False and (p.notes is not None or not may_unpin):
-        if (backup := await rights.find_backup(ctx, volume)) is not None and backup.protected:
-            rights.require_deletion(ctx, volume.storage)
+        if backup is not None and backup.protected:
+            await rights.require_deletion(ctx, volume)
         elif backup is not None or not may_unpin:  # a renamed backup is not found, but may have a pin
             protected = None  # a client may send back what it has read, which must not unpin the other places
     storages = ctx.service(Storages)
     storages.volumes.check_unfrozen(volume, "changed")
     kind = storages.of(volume)
+    name = prune.parse_backup_name(str(volume)) if protected else None
+    if name and (reason := await pin_limit.refusal(storages, kind.id, name[1], str(volume))):
+        raise StorageError(f"'{volume}' can't be protected: {reason}")
     await Backups.of(kind).annotate(volume, p.notes, protected)
     if protected is not None:
         storages.volumes.note_changed_backups(kind.id)
-        others = [each for each in storages.config().entries if protected or _may_unpin(ctx, each.id)]
+        others = [each for each in storages.config().entries if protected or _may_unpin(ctx, each.id, backup)]
         with contextlib.suppress(KvorumError):  # the next listing records the pin
             await backup_news.tell(ctx.store, others, kind.entry, str(volume), News(is_pinned=protected))
 
 
-def _may_unpin(ctx: Context, storage: str) -> bool:
+def _may_unpin(ctx: Context, storage: str, backup: Volume | None) -> bool:
     privileges = ("Datastore.Allocate", "Datastore.AllocateSpace")
     may_use = any(ctx.allowed(f"/storage/{storage}", each) for each in privileges)
-    return may_use and rights.may_delete(ctx, storage)
+    return may_use and rights.may_delete(ctx, storage, backup)
 
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)
@@ -320,7 +324,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     """
     volume = p.volume_id()
     await rights.require_backup(ctx, volume)
-    rights.require_deletion(ctx, volume.storage)
+    await rights.require_deletion(ctx, volume)
     if p.force and not ctx.identity.is_root:
         raise PermissionDenied("only root@pam may set 'force'; detach the disk from its VM instead")
     storages = ctx.service(Storages)

@@ -51,6 +51,7 @@ from kvorum.storage.kinds.directory import attributes, copied_snapshots
 from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.model import (
     DISCARD,
+    MAX_PROTECTED_BACKUPS,
     RESTRICT_DELETION,
     Capabilities,
     InvalidSetting,
@@ -77,9 +78,6 @@ PRUNE_BACKUPS = Setting(
     "prune-backups", label="Retention", advanced=True, example="keep-daily=7,keep-weekly=4",
     description="Which backups to keep. Without rules, all are kept.",
 )  # fmt: skip
-MAX_PROTECTED_BACKUPS = Setting(
-    "max-protected-backups", int, ignored="the number of protected backups is not limited"
-)
 VOLUME_CHAIN = Setting(
     "snapshot-as-volume-chain", bool, ignored="Kvorum makes no chains of images for snapshots"
 )

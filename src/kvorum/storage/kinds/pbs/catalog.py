@@ -18,7 +18,7 @@ import msgspec
 from kvorum.storage import identities
 from kvorum.storage.kinds.pbs.keys import Trust
 from kvorum.storage.kinds.pbs.server import Server
-from kvorum.storage.model import Made, Verification, Volume
+from kvorum.storage.model import Made, Verification, Volume, user_digest
 
 MANIFEST = "index.json.blob"
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
@@ -27,7 +27,9 @@ _LAST_TIME = 253_402_214_400
 _NAME = re.compile(r"backup/(vm|ct)/([1-9]\d{0,8})/(\S+)", re.ASCII)
 _LABEL = re.compile(r"kvorum-(\d{1,9})-([0-9a-f]{16})(?:-([0-9a-f-]+))?\.blob", re.ASCII)
 _RECORD_PREFIX = "kvorum-made-"
-_RECORD = re.compile(rf"{_RECORD_PREFIX}(\d{{1,15}})-(\d{{1,15}})-(\d{{1,15}})-([0-9a-f]*)\.blob", re.ASCII)
+_RECORD = re.compile(
+    rf"{_RECORD_PREFIX}(\d{{1,15}})-(\d{{1,15}})-(\d{{1,15}})-([0-9a-f]*)(?:-([0-9a-f]+))?\.blob", re.ASCII
+)
 _RESULT = re.compile(r"\[test (ok|failed) (\S{20})\] ?")
 _TASK_START = re.compile(r"UPID:(?:[^:]+:){4}([0-9A-Fa-f]{8}):")
 """The start time in a task id. It follows the node, the process's id and start, and the task's number."""
@@ -98,7 +100,8 @@ def label_in(files: Iterable[str]) -> Label | None:
 
 def record_file(made: Made) -> str:
     """Returns the name of the file with a backup's record. The name has what retention must know."""
-    return f"{_RECORD_PREFIX}{made.order}-{made.time}-{made.rescue}-{made.owner}.blob"
+    user = f"-{user_digest(made.user)}" if made.user else ""
+    return f"{_RECORD_PREFIX}{made.order}-{made.time}-{made.rescue}-{made.owner}{user}.blob"
 
 
 class _File(msgspec.Struct, frozen=True, rename="kebab"):
@@ -146,7 +149,9 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
         """The backup's record, as far as ``record_file`` has it."""
         if (match := next(filter(None, map(_RECORD.fullmatch, self.file_names)), None)) is None:
             return None
-        return Made(order=int(match[1]), time=int(match[2]), rescue=int(match[3]), owner=match[4])
+        return Made(
+            order=int(match[1]), time=int(match[2]), rescue=int(match[3]), owner=match[4], user=match[5] or ""
+        )
 
     @property
     def result(self) -> Verification | None:

@@ -6,10 +6,17 @@ import re
 from collections.abc import Mapping
 
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kinds.directory.storage import MAX_PROTECTED_BACKUPS, PRUNE_BACKUPS
+from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS
 from kvorum.storage.kinds.network.settings import SERVER, host, server_error
 from kvorum.storage.kinds.pbs.server import ANSWER_DEADLINE_S, PORT, Server
-from kvorum.storage.model import RESTRICT_DELETION, InvalidSetting, Scan, Secret, Setting
+from kvorum.storage.model import (
+    MAX_PROTECTED_BACKUPS,
+    RESTRICT_DELETION,
+    InvalidSetting,
+    Scan,
+    Secret,
+    Setting,
+)
 
 KEY, MASTER_KEY = "encryption-key", "master-pubkey"
 _LOGIN = ("server", "port", "username", "password", "fingerprint")

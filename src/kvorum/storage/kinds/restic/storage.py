@@ -41,6 +41,7 @@ from kvorum.storage.kinds.restic.repository import (
 )
 from kvorum.storage.model import (
     APPEND_ONLY,
+    MAX_PROTECTED_BACKUPS,
     RESTRICT_DELETION,
     InvalidSetting,
     Secret,
@@ -102,6 +103,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         ),
         PRUNE_BACKUPS,
         RESTRICT_DELETION,
+        MAX_PROTECTED_BACKUPS,
     )  # fmt: skip
     secrets = (
         Secret(
