@@ -36,6 +36,8 @@ class Outcomes:
         self._checks: list[Callable[[], Iterator[str]]] = []
         self._left: dict[tuple[int, str], tuple[object, Marks]] = {}
         """The UUID and the marks that each guest had when its node was cut."""
+        self._left_beside: dict[str, set[int]] = {}
+        """The marks that each cut node had in detached disks, and in volumes that no guest has."""
 
     def begin(self) -> None:
         """Expect that no guest's attached disks change."""
@@ -54,6 +56,8 @@ class Outcomes:
 
     def note_cut(self, node: str) -> None:
         """Note what a node's guests have. That is what it must keep if they go on elsewhere."""
+        there = (each for each in self._ledger.holdings if each.node == node)
+        self._left_beside[node] = {e.mark for e in there if e.kind == "volume" or e.key.startswith("unused")}
         for vmid, seen in self._reader.guests.items():
             self._left.pop((vmid, node), None)
             if seen.node == node:
@@ -133,8 +137,11 @@ class Outcomes:
                 is_new = birth is not None and birth.step == self._ledger.steps
                 if not is_new or (copy["node"], copy["origin"]) != (node, "failover"):
                     continue
+                found = self._state(vmid, name)
+                if found.isdisjoint(marks) and {mark for _, mark in found} <= self._left_beside[node]:
+                    continue  # it has disks that the guest has lost
                 self._left.pop((vmid, node), None)
-                if outdated := self._state(vmid, name) - marks:
+                if outdated := found - marks:
                     yield f"'{name}' has the marks {sorted(outdated)}, but {vmid} left {sorted(marks)} there"
                 if seen.node and uuid != _uuid(seen) and "go-back" in entry["actions"]:
                     yield f"'{name}' is offered to {vmid}, but has the disks of another guest with that id"

@@ -87,8 +87,6 @@ class Reader:
         self._undoing: set[str] = set()
         """The restore points that were kept for a day. They lose that remark before they go."""
         self._backups: set[Holding] = set()
-        self.former_disks: dict[tuple[int, str], set[str]] = {}
-        """For each restore point in a guest's disks, the keys whose volumes are no longer attached."""
         self.damaged: tuple[str, str] | None = None
         """The storage and the ``Holding.node`` of a place with a damaged file. It keeps what it had."""
         self.clones = 0
@@ -201,11 +199,6 @@ class Reader:
         if entry["kind"] == "disks" or "clone" not in entry["actions"]:  # such disks count as volumes
             return set()
         _, name, node = key
-        if entry["kind"] == "restore-point" and "snapshot" in entry and vmid in self.reachable:
-            present = disks_in(self.guests[vmid].config)
-            attached = {volume for disk, volume in present.items() if not disk.startswith("unused")}
-            then = await self._disks_of(vmid, entry["snapshot"], _node_of(entry))
-            self.former_disks[vmid, name] = {disk for disk, volume in then.items() if volume not in attached}
         if self._states.get(key, ("",))[0] != _listing(entry):
             await self._read_state(vmid, entry)
         if has_job := copy.get("origin") in ("job", "former-job"):  # a new job takes a former one's over

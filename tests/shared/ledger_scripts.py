@@ -95,6 +95,15 @@ FAULTS = {
         create two=0; back-up; write; replicate rules=3; write; migrate to=n2; restore; fail-over; switch-on
         replicate
     """,
+    "a failover keeps the history of a deleted disk, and of one that has grown": """
+        create; replicate rules=3; write; replicate; delete-disk key=scsi1; write; migrate to=n2
+        fail-over; resize key=scsi0; switch-on; replicate
+    """,
+    "a detached disk outlasts the replicas inside it": """
+        create; replicate rules=2; write; migrate to=n2; write; detach; fail-over; switch-on; replicate
+        write; replicate; write; replicate
+    """,
+    "a failover keeps the only replica of a detached disk": "create; replicate rules=1; detach; fail-over",
     "replicas with future dates displace no newer ones after a failover": """
         create two=0; set-clock days=365; replicate rules=3; write; replicate; write; migrate to=n2
         set-clock days=0; write; replicate; write; replicate; write; fail-over; switch-on; write; replicate
@@ -114,9 +123,3 @@ RESTIC_FAULTS = {
         damage state=first; write; back-up? storage=local-restic; undamage
     """,
 }
-UNMENDED = {
-    "a failover keeps the history of a detached disk",
-    "a failover keeps the history from before a restore",
-    "a template's failover keeps the history",
-}
-"""The faults that Kvorum still has. A seed passes over them, in the places that name this set."""

@@ -206,27 +206,14 @@ class User:
     def _note_switch(self, vmid: int, copy: Row) -> None:
         """Note that a guest has switched to a copy. That gives up only the snapshots that it lacks.
 
-        The earlier replicas in the old disks are not listed until those disks are a replica again. A job
-        that keeps one replica keeps no history: the guest's disks displace that replica, as a run would.
+        The earlier replicas in the old disks are not listed until those disks are a replica again.
         """
-        if copy["kind"] == "replica" and self._ledger.retention.get(copy["job"]) == {"keep-last": 1}:
-            self._ledger.replace(lambda each: each.state == (vmid, copy["copy"]) and not each.is_undo)
         own = (vmid, "restore-point", "")
         if node := self._reader.guests[vmid].node:
             self._ledger.lose_sight(lambda each: (each.vmid, each.kind, each.node) == own, node)
         if "snapshots" in copy.get("lacks", "").split():
             self._give_up_snapshots(vmid)
         self.outcomes.expect_state(vmid, copy["copy"], "switch")
-        if self._aims is None:
-            self._pass_over_unmended(vmid, copy["node"])
-
-    def _pass_over_unmended(self, vmid: int, target: str) -> None:
-        """Let a seed go on after a failover's losses that ``ledger_scripts.UNMENDED`` lists."""
-        seen, former = self._reader.guests[vmid], self._reader.former_disks
-        if seen.config.get("template"):
-            self._ledger.replace(lambda e: (e.vmid, e.kind, e.node) == (vmid, "restore-point", target))
-        unseen = self._ledger.out_of_sight(vmid, seen.node)
-        self._ledger.replace(lambda each: each in unseen and each.key in former.get(each.state, ()))
 
     def _give_up_snapshots(self, vmid: int) -> None:
         """In a guest's own disks, the state before going back is a snapshot too."""

@@ -439,14 +439,6 @@ async def remove_orphan(guest: Guest) -> None:
 
 async def restore(guest: Guest) -> None:
     await guest.call("POST", "/nodes/NODE/qemu", vmid=100, force=1, archive=await guest.newest_backup())
-    await delete_undo_states(guest)
-
-
-async def delete_undo_states(guest: Guest) -> None:
-    """The former disks would outlast the later failovers on their old node."""
-    for name in tree.names_of(guest.config):
-        if name.startswith("undo-"):
-            await guest.call("DELETE", f"snapshot/{name}")
 
 
 async def update_image(guest: Guest) -> None:
@@ -458,7 +450,6 @@ async def update_image(guest: Guest) -> None:
 async def restore_container(guest: Guest) -> None:
     backup = await guest.newest_backup()
     await guest.call("POST", "/nodes/NODE/lxc", vmid=100, force=1, restore=1, ostemplate=backup)
-    await delete_undo_states(guest)
 
 
 async def try_backup(guest: Guest) -> None:

@@ -309,7 +309,6 @@ async def test_a_wrong_clock_expires_no_kept_replica(three_nodes):
     assert len(await entries(nodes)) == 1
 
 
-@pytest.mark.xfail(strict=True, reason="a returning node reuses no volume that only a snapshot names")
 async def test_a_failover_leaves_no_former_disk_behind(three_nodes):
     nodes = three_nodes
     await nodes.create(100, scsi0=LOCAL)

@@ -1,8 +1,8 @@
 """Runs the aimed walks of the ledger (``tests/shared/ledger_scripts.py``)."""
 
 import pytest
-from ledger_scripts import CONTAINER_TOUR, FAULTS, RESTIC_FAULTS, RESTIC_TOUR, TOURS, UNMENDED
-from ledger_walk import Finding, aimed_walk
+from ledger_scripts import CONTAINER_TOUR, FAULTS, RESTIC_FAULTS, RESTIC_TOUR, TOURS
+from ledger_walk import aimed_walk
 from plain_containers import needs_mounts, plain_runner  # noqa: F401
 from restic_repository import needs_restic
 from three_nodes import ThreeNodes
@@ -11,11 +11,7 @@ pytestmark = pytest.mark.timeout(1200)
 
 
 def cases(scripts: dict[str, str], *marks: pytest.MarkDecorator) -> list[object]:
-    fails = pytest.mark.xfail(raises=Finding, strict=True, reason="this still loses data")
-    return [
-        pytest.param(script, id=name.replace(" ", "-"), marks=[*marks, *[fails] * (name in UNMENDED)])
-        for name, script in scripts.items()
-    ]
+    return [pytest.param(script, id=name.replace(" ", "-"), marks=marks) for name, script in scripts.items()]
 
 
 @pytest.mark.parametrize(

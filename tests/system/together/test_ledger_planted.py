@@ -24,8 +24,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots import undo
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.replication.copies import point_snapshots
-from kvorum.replication.copies.tenures import Tenure
+from kvorum.replication.copies import old_history, point_snapshots
 from kvorum.replication.records import holds, replica
 from kvorum.replication.records.index import Index
 from kvorum.storage.kinds.directory import attributes
@@ -115,7 +114,7 @@ FAULTS = {
         "went back to 's2', but lacks its mark 1",
     ),
     "history does not return after a failover": Fault(
-        returning((), Tenure, "points_left"),
+        returning((), old_history, "points_left"),
         "create two=0; replicate rules=keep-last=9; write; migrate to=n2; fail-over; switch-on; replicate",
         LOST.format(1),
     ),

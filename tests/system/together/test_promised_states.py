@@ -12,6 +12,7 @@ from kvorum.core.features import NodeVersions
 from kvorum.keep.replicas import NO_HOLDS
 from kvorum.replication.copies import stray_points
 from kvorum.replication.copies.stray_points import StrayPoints
+from kvorum.replication.copies.tenures import Tenures
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.holds import ReplicaHolds
 from kvorum.replication.records.retention import Dated, in_disks
@@ -189,7 +190,6 @@ async def test_a_migration_to_the_target_keeps_the_states_of_a_removed_tpm(three
     assert cluster.read(100, "tpmstate0") == 5
 
 
-@pytest.mark.xfail(strict=True, reason="a template's disks become base images, which have no snapshots")
 async def test_a_template_that_switches_to_its_replica_keeps_the_earlier_ones(three_nodes):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL, start=1)
@@ -200,7 +200,8 @@ async def test_a_template_that_switches_to_its_replica_keeps_the_earlier_ones(th
     await cluster.run_replication(100)
     await cluster["n1"].kill()
     await cluster.take_over("n2")
-    assert point in await listed(cluster)
+    assert await byte_in(cluster, point) == 1
+    assert cluster.config(100).disks["scsi0"].file == "local:100/base-100-disk-0.qcow2"
 
 
 async def two_disks_in_a_replica(cluster):
@@ -291,6 +292,17 @@ async def test_the_replicas_in_a_failed_nodes_disks_are_listed_when_it_is_back(t
     await cluster["n2"].boot()
     await copies(cluster, ("last-state", "n2"), kind="last-state")
     assert point in await listed(cluster)
+
+
+async def test_a_node_that_fails_before_it_has_noted_its_disks_keeps_their_replicas(three_nodes):
+    point = await two_disks_in_a_replica(cluster := three_nodes)
+    cluster.patch.setattr(Tenures, "note", AsyncMock(return_value=True))
+    await migrate(cluster, "n2")
+    await cluster["n2"].kill()
+    await cluster.take_over("n1")
+    await cluster["n2"].boot()
+    await cluster.run_replication(100)
+    assert await byte_in(cluster, point, "scsi1") == 2
 
 
 async def test_a_migration_to_the_jobs_target_goes_to_the_storage_that_the_user_names(three_nodes):

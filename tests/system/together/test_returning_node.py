@@ -50,7 +50,6 @@ async def test_after_a_rescue_a_node_keeps_the_disks_that_the_guest_has_really_u
     assert cluster.read(100, "scsi1") == 7
 
 
-@pytest.mark.xfail(strict=True, reason="a kept replica has only the disks that the guest still has")
 async def test_after_a_rescue_the_kept_replica_has_a_disk_that_the_rescuer_has_never_seen(three_nodes):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL, start=1)

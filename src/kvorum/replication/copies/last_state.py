@@ -19,19 +19,19 @@ import contextlib
 import itertools
 import time
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 import msgspec
 
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
@@ -45,22 +45,21 @@ from kvorum.keep.replicas import spare
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
-from kvorum.operations.snapshots.states import open_state
-from kvorum.operations.volumes.copying import fill
+from kvorum.replication.copies import old_history
+from kvorum.replication.copies.old_history import OldHistory
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
-from kvorum.replication.records import carried, failover, holds, primary
+from kvorum.replication.records import failover, holds, primary
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.contents import read_shared_storages
-from kvorum.replication.records.index import Index, LastState, PlacedPoint
+from kvorum.replication.records.index import Index, LastState
 from kvorum.replication.records.primary import FailoverClaims
 from kvorum.replication.records.record import Failover, Record, Role, last_state_name
-from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica, same_guest
+from kvorum.replication.records.replica import PREFIX, Replica, same_guest
 from kvorum.replication.records.states import Relation, State, relation
-from kvorum.replication.transfer.messages import KEPT
+from kvorum.replication.transfer.old_disks import has_snapshots
 from kvorum.replication.transfer.replicas import ReplicationError
-from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import StorageError, Storages, names
 from kvorum.storage.claims import VolumeNeeded, names_in
@@ -171,22 +170,49 @@ class LastStates(Keeper):
         is_primary = primary.node_of(store, vmid) in ("", store.node)
         tenure = (await self.tenures.all()).get(vmid)
         own_note = tenure if not is_primary and record in present[:1] else None
+        added = own_note.unheard_of(record.volumes) if own_note is not None else {}
         if own_note is not None:
             record = await self._corrected(record, own_note)
         in_use = names_in(file.text) if file is not None and is_primary else frozenset()
         await self._edit(vmid, lambda index: index.marked(record.volumes.values(), is_expendable=False))
-        if left := {key: name for key, name in (await self._old_disks(record)).items() if name not in in_use}:
+        disks = await self._old_disks(record, added)
+        if left := {key: name for key, name in disks.items() if name not in in_use}:
             # With forced quorum, the VM may have gone on here without the others' knowledge.
             is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
             is_known = is_known and record.state is not None and not is_primary
             state = record.state if is_known and await self._are_untouched(vmid, left) else None
             new = msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state)
-            if own_note is not None and failover.guest_of(store, record) is None:  # its id may be in use
-                new = msgspec.structs.replace(
+            if own_note is not None and (added or failover.guest_of(store, record) is None):
+                new = msgspec.structs.replace(  # the guest's present settings don't fit these disks
                     new, config=own_note.config, uuid=own_note.uuid, identity=own_note.identity
                 )
-            points = tenure.points_left(record, left) if tenure is not None else ()
-            await self._add(msgspec.structs.replace(new, points=points))
+            # A node has no note during a migration, and for a moment after it.
+            config = parse_config(vmid, tenure.config if tenure is not None else record.config)
+            await self._add(await self._with_history(new, record, config, in_use))
+
+    async def _with_history(
+        self, state: LastState, record: Failover, config: GuestConfig, in_use: Collection[str]
+    ) -> LastState:
+        """Returns a new last state with the guest's restore points, and the other volumes that have them.
+
+        Such a volume goes when its points expire. So if it has other data, that gets a last state of its own.
+        """
+        found = old_history.volumes_of(config, record, read_shared_storages(self._manager.store))
+        former = [name for name in found if name not in in_use and name not in state.all_volumes]
+        points = old_history.points_left(config, record, [*state.all_volumes, *former])
+        known = {name for each in await self.of(state.vmid) for name in each.unchanged_volumes.values()}
+        unique = {name for name in former if found[name]} - known
+        for point in reversed(points):
+            if disks := {key: name for key, name in point.disks.items() if name in unique}:
+                unique -= {*disks.values()}
+                own = msgspec.structs.replace(
+                    state, snapshot=await self._free_name(state.vmid, point.at), unchanged_volumes=disks,
+                    config=point.config, state=None,
+                )  # fmt: skip
+                if await self._vanished(own) != {*disks.values()}:
+                    await self._add(own)
+        former_volumes = tuple(name for name in former if name not in unique)
+        return msgspec.structs.replace(state, points=points, former_volumes=former_volumes)
 
     async def _corrected(self, record: Failover, tenure: Tenure) -> Failover:
         """Have a failover's entry list the disks that its guest has really used on this node.
@@ -286,15 +312,17 @@ class LastStates(Keeper):
             if state.job == job and self.is_spare(state) and not await self._are_untouched(vmid, volumes):
                 await self._write(msgspec.structs.replace(state, state=None))
 
-    async def _old_disks(self, record: Failover) -> dict[str, str]:
+    async def _old_disks(self, record: Failover, added: Collection[str] = ()) -> dict[str, str]:
         """Returns the existing volumes of a failover's old disks, by key. Damaged ones count too.
 
         A disk that the VM has lost, such as an unused one, has no newer version. It is left out,
-        so that the removal of the last state can't delete it.
+        so that the removal of the last state can't delete it. The disks ``added``, which a rescue has
+        missed, count: no warning has told of them, and the state would be incomplete.
         """
         file = self._manager.registry.find_file(record.vmid)
         keys = Document.parse(file.text).settings().keys() if file is not None else record.volumes.keys()
-        volumes = {key: name for key, name in record.volumes.items() if key in keys and is_disk_key(key)}
+        wanted = {*filter(is_disk_key, keys), *added}
+        volumes = {key: name for key, name in record.volumes.items() if key in wanted}
         ids = {key: VolumeId.parse(name) for key, name in volumes.items()}
         return {key: volumes[key] for key, id in ids.items() if await self._storages.of(id).exists(id)}
 
@@ -424,7 +452,7 @@ class LastStates(Keeper):
             if record.job != job or not same_guest(record, request):
                 return
             replica = await self._receiver.replicas.current(job)
-            if replica is not None and (replica.volumes or replica.points):
+            if replica is not None and (replica.volumes or replica.points or replica.inherited):
                 return
             later = (each for each in await self.of(record.vmid) if each.reason == Reason.UNDONE)
             if {name for each in later for name in each.all_volumes} & {*record.volumes.values()}:
@@ -467,61 +495,63 @@ class LastStates(Keeper):
         replica = Replica(
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
-        sizes, volumes = {disk.key: disk.size for disk in request.disks}, dict[str, str]()
+        sizes, volumes = {disk.key: disk.size for disk in request.disks}, dict[str, tuple[str, int]]()
+        history = OldHistory(self._storages, replicas, replica, record)
         async with self._renaming[record.vmid]:
             await replicas.remove_unfinished(job)  # this fails while a last state is being read
             await self._manager.starter.tracker.begin_anew(record.vmid)
             await self._receiver.renames.finish(record.vmid)
             aside = await self._moved_aside(record)
             reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
-            to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
+            to_snapshot = {key for key, old, _ in reusable if has_snapshots(self._storages, old)}
             if await self._recorded(record) is None and (left := await self._old_disks(record)):
                 await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
-            state = await self._recorded(record)
-            points = state.points_by_key() if state is not None else []
             for key, old, new in reusable:
                 if key in to_snapshot:
                     await self._snapshot_and_rename(record, key, old, new)
-                    volumes[key] = str(new)
+                    await history.reuse(old, new)
+                    volumes[key] = str(new), sizes[key]
+        state = await self._recorded(record) or self._new(record)
         for key, old, new in reusable:
             if key not in to_snapshot:
-                history = await self._copyable(old, sizes[key], [p for p, has in points if key in has])
-                volumes[key] = await self._copy(old, new, sizes[key], history, replica, volumes)
-        if volumes:
-            sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
-            snapshots = await self._reuse_memory(record)
-            kept = tuple(snapshots)
-            for key, old, new in reusable:
-                if key in to_snapshot and (labels := record.kept_snapshots.get(str(old))):
-                    found = await Snapshots.of(self._storages.of(new)).snapshots(new)
-                    snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
-            replica = msgspec.structs.replace(
-                replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
-                snapshots=snapshots, inherited=await self._found(points, volumes),
-            )  # fmt: skip
-            await asyncio.to_thread(replicas.register, replica)
-            await self._pass_on_points(record, volumes)
+                suffix = names.suffix(new, record.vmid)
+                volumes[key] = await history.copy(old, suffix, sizes[key], state.points), sizes[key]
+        in_points = {name for point in state.points for name in point.disks.values()}
+        for name in sorted({*in_points, *state.former_volumes} - history.holders.keys()):
+            await self._take_history(history, VolumeId.parse(name), state)
+        if history.holders or history.taken:
+            await asyncio.to_thread(replicas.register, await history.replica(volumes, state.points))
+            await self._pass_on_history(record, history)
 
-    async def _pass_on_points(self, record: Failover, keys: Collection[str]) -> None:
-        """Take the points out of a last state of which the new replica has all that the volumes have."""
-        if (state := await self._recorded(record)) is not None and state.points:
-            rest = tuple(point for point, has in state.points_by_key() if has.keys() - keys)
+    async def _take_history(self, history: OldHistory, volume: VolumeId, state: LastState) -> None:
+        """Give a replica the history in a volume that it does not reuse. Skips completed steps."""
+        try:
+            if await self._is_damaged(volume) or not await self._exists(volume):
+                return
+        except StorageError:  # the last state keeps what this volume has
+            return
+        if not await history.is_free(volume):
+            return
+        is_kept_whole = False
+        async with self._renaming[state.vmid]:
+            for each in await self.of(state.vmid):
+                for key in (key for key, name in each.unchanged_volumes.items() if name == str(volume)):
+                    if not (is_kept_whole := not has_snapshots(self._storages, volume)):
+                        await self._into_snapshot(each, key, volume)
+        await history.take(volume, state.points, is_kept_whole=is_kept_whole)
+
+    async def _pass_on_history(self, record: Failover, history: OldHistory) -> None:
+        """Take out of a last state what the new replica has got whole."""
+        if (state := await self._recorded(record)) is not None:
+            after = msgspec.structs.replace(
+                state,
+                points=tuple(
+                    each for each in state.points if {*each.disks.values()} - history.holders.keys()
+                ),
+                former_volumes=tuple(each for each in state.former_volumes if each not in history.taken),
+            )
             permit = rules.duplicate(state.states - {state.thing}, is_elsewhere=True)
-            after = msgspec.structs.replace(state, points=rest)
             await self._edit(state.vmid, lambda index: index.with_last_state(after), permit)
-
-    async def _reuse_memory(self, record: Failover) -> dict[str, Labels]:
-        """Rename the saved memory of a VM's kept snapshots for the replica. Skips completed steps."""
-        reused, stem = {}, f"{PREFIX}{record.job.partition('-')[2]}-{KEPT}"
-        for number, (name, labels) in enumerate(sorted(record.kept_snapshots.items())):
-            old, rest = VolumeId.parse(name), f"{stem}{number}-{failover.fingerprint(record)}"
-            with contextlib.suppress(StorageError):  # the memory is then sent again
-                kind = self._storages.of(old)
-                if carried.is_memory(labels) and await kind.exists(old):
-                    await self._storages.volumes.rename(old, record.vmid, rest)
-                if await kind.exists(new := Allocation.of(kind).reassigned_name(old, record.vmid, rest)):
-                    reused[str(new)] = labels
-        return reused
 
     async def _moved_aside(self, record: Failover) -> dict[str, str]:
         """Returns the new names of the old disks that have made room for a migration, by key."""
@@ -565,62 +595,18 @@ class LastStates(Keeper):
         if not await self._exists(old):  # a crash may have come before the older states had followed
             await self._storages.volumes.rename(old, record.vmid, names.rest(new), is_committed=True)
             return
-        snapshots = Snapshots.of(self._storages.of(old))
-        if record.last_state not in await snapshots.snapshots(old):
-            await snapshots.snapshot(old, record.last_state)
-        state = await self._recorded(record) or self._new(record)
-        whole = {other: name for other, name in state.unchanged_volumes.items() if other != key}
-        await self._write(
-            msgspec.structs.replace(state, volumes={**state.volumes, key: str(old)}, unchanged_volumes=whole)
-        )
+        await self._into_snapshot(await self._recorded(record) or self._new(record), key, old)
         await self._receiver.replicas.release(record.job, is_urgent=True)
         await self._receiver.renames.rename(old, new)
 
-    async def _copyable(self, volume: VolumeId, size: int, points: Sequence[Point]) -> list[str]:
-        """Returns the restore points of a raw EFI disk or TPM that fit into a copy of ``size`` bytes."""
-        found = []
-        for point in points:
-            with contextlib.suppress(StorageError, GuestError):  # the point then lacks this disk
-                async with open_state(self._storages, volume, point.snapshot, "a replication") as state:
-                    if await state.size() <= size:
-                        found.append(point.snapshot)
-        return found
-
-    async def _found(self, points: Sequence[PlacedPoint], volumes: Mapping[str, str]) -> tuple[Point, ...]:
-        """Returns the restore points with those disks of which a new replica has their snapshots."""
-        found = {}
-        for key, name in volumes.items() if points else ():
-            found[key] = await Snapshots.of(self._storages.of(id := VolumeId.parse(name))).snapshots(id)
-        kept = []
-        for point, keys in points:
-            disks = {then: volumes[key] for key, then in keys.items() if point.snapshot in found.get(key, ())}
-            if disks:
-                kept.append(msgspec.structs.replace(point, disks=disks))
-        return tuple(kept)
-
-    async def _copy(
-        self, old: VolumeId, new: VolumeId, size: int, snapshots: Sequence[str], replica: Replica,
-        volumes: Mapping[str, str],
-    ) -> str:  # fmt: skip
-        """Copy the disk ``old`` to a new volume that supports snapshots, and return that volume's id."""
-        kind, replicas = self._storages.of(old), self._receiver.replicas
-
-        def on_reserve(volume: VolumeId | None) -> None:
-            made = (*volumes.values(), *([str(volume)] if volume is not None else []))
-            replicas.register(msgspec.structs.replace(replica, all_volumes=made))
-
-        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
-        needs = await conversion_needs(self._storages, old, size, replaces=False)
-        async with self._storages.space.reserve(needs) as room:
-            made = await Allocation.of(kind).allocate(
-                replica.vmid, size, format, name, on_reserve, kind.entry.disk_content
-            )
-            await room.guard(fill(self._storages, old, made, "a replication", snapshots=snapshots))
-        return str(made)
-
-    def _supports_snapshots(self, volume: VolumeId) -> bool:
-        kind = self._storages.of(volume)
-        return kind.format(volume) in kind.capabilities.snapshots
+    async def _into_snapshot(self, state: LastState, key: str, volume: VolumeId) -> None:
+        """Keep one disk of a last state in a snapshot, so that a replica may change its volume."""
+        snapshots = Snapshots.of(self._storages.of(volume))
+        if state.snapshot not in await snapshots.snapshots(volume):
+            await snapshots.snapshot(volume, state.snapshot)
+        whole = {other: name for other, name in state.unchanged_volumes.items() if other != key}
+        volumes = {**state.volumes, key: str(volume)}
+        await self._write(msgspec.structs.replace(state, volumes=volumes, unchanged_volumes=whole))
 
     async def _is_damaged(self, volume: VolumeId) -> bool:
         kind = self._storages.of(volume)
@@ -732,6 +718,7 @@ class LastStates(Keeper):
         stored = await asyncio.to_thread(self._indexes.of, state.vmid)
         whole = [
             *state.unchanged_volumes.values(),
+            *state.former_volumes,
             *filter(stored.index.is_expendable, state.volumes.values()),
         ]
         parts = [Thing.of_snapshot(volume, name) for volume in state.volumes.values() for name in snapshots]
@@ -751,7 +738,7 @@ class LastStates(Keeper):
                 volume, [each for each in snapshots if each not in newer], permit, log
             )
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
-        for name in state.unchanged_volumes.values():
+        for name in (*state.unchanged_volumes.values(), *state.former_volumes):
             if reasons := await self._release(state, VolumeId.parse(name), permit):
                 log.line(f"keeping '{name}', because {reasons}")
 

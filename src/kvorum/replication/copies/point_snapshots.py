@@ -105,13 +105,13 @@ def storable(store: Store, replica: Replica) -> Replica:
 
 
 def across_failover(
-    replica: Replica, job: Job | None, log: TaskLog, *, is_in_sync: bool, has_tpm: bool
+    replica: Replica, job: Job | None, log: TaskLog, *, is_in_sync: bool, has_tpm: bool, keeps_newest: bool
 ) -> list[Point]:
     """Returns the restore points that survive a failover, and warns about those beyond the limit."""
     *earlier, newest = replica.points
     keeps_history = not is_in_sync or job is None or job.points > 1
     points = [each for each in earlier if keeps_history or each.until or each.job]
-    if job is not None and job.points > 1 and not newest.extra and replica.owed is None:
+    if keeps_newest or (job is not None and job.points > 1 and not newest.extra and replica.owed is None):
         points.append(newest)
     if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
         log.warn(

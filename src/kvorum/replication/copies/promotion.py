@@ -22,6 +22,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from kvorum.core import plain_text
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
 from kvorum.guests import disk_ids
@@ -137,16 +138,8 @@ class Promoter:
         after = tree.with_volumes_renamed(after, held.volumes)
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
-        job = jobs(store).get(record.job)
         if replica is not None and not after.template:
-            points = across_failover(
-                storable(store, replica), job, log, is_in_sync=bool(record.session), has_tpm=TPM in copy.disks
-            )
-            after = with_points(judge, after, replica, points, expires=job is not None)
-        elif replica is not None and (lost := ", ".join(each.id for each in replica.points[:-1])):
-            log.warn(
-                f"the earlier replicas with the ids {lost} are lost, because a template has no snapshots"
-            )
+            after = await self._with_points(judge, after, replica, record, log)
         record, saved_memory = _with_losses(record, before, after, shared)
         permit = rules.vanished(map(Thing.of_volume, saved_memory), found=())  # its snapshots are lost
         async with self._unfinished.operation(
@@ -171,6 +164,21 @@ class Promoter:
         what = f"the disks of its replica on node '{store.node}'"
         log.line(result(f"{after.label} uses {what}, as they were at {moment}"))
         return record
+
+    async def _with_points(
+        self, judge: CopyJudge, config: GuestConfig, replica: Replica, record: Failover, log: TaskLog
+    ) -> GuestConfig:
+        """Returns the new configuration with the replica's restore points that survive the failover."""
+        job, disks = jobs(self._store).get(record.job), replica.points[-1].disks
+        used = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
+        # The guest may have detached such a disk, or given it away, on the node that is lost.
+        if has_other_disk := not used >= {*disks.values()}:
+            await self._replicas.take_owed(replica.job)
+        points = across_failover(
+            storable(self._store, replica), job, log, is_in_sync=bool(record.session), has_tpm=TPM in disks,
+            keeps_newest=has_other_disk,
+        )  # fmt: skip
+        return with_points(judge, config, replica, points, expires=job is not None)
 
     async def _prepare(
         self, copy: LocalCopy, config: GuestConfig, named: set[str], log: TaskLog
@@ -349,7 +357,8 @@ def _with_losses(
         if each.keys() & kept
     }
     changes = {"volumes": volumes, "stale_snapshots": stale, "kept_snapshots": labels, "untidy": True}
-    return msgspec.structs.replace(record, **changes), memory
+    text = before.document.render() if tree.restore_points(before) else ""
+    return msgspec.structs.replace(record, config=plain_text.readable(text), **changes), memory
 
 
 def _warn(verdict: Verdict, log: TaskLog) -> None:

@@ -3,7 +3,7 @@
 ``Survey`` decides whether a copy may be used, and ``promotion`` does the work. No other copy is lost:
 
 - A replica's newest restore point and whole volumes are used in place. Any other copy is a snapshot under
-  newer data, and is copied to new volumes.
+  newer data, and is copied to new volumes. So is a template's replica, if it has earlier points.
 - Another replica on this node is set aside, so that no job removes it.
 - The old primary, and any newer replica, become last states on their nodes.
 """
@@ -211,7 +211,11 @@ class Recoveries:
             replica, _ = await asyncio.to_thread(
                 self._receiver.replicas.point, copy.job, copy.base or copy.id
             )
-            return LocalCopy.of_replica(replica)
+            config = self._inventory.config(vmid)
+            # A template's disks become base images, which would end the earlier points inside them.
+            if not (config is not None and config.template and len(replica.points) > 1):
+                return LocalCopy.of_replica(replica)
+            await self._receiver.replicas.take_owed(copy.job)
         disks, stays = {}, any(snapshot for _, snapshot in copy.volumes.values())
         for key, (name, snapshot) in copy.volumes.items():
             volume = VolumeId.parse(name)

@@ -19,7 +19,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.configs import parse_config
@@ -29,11 +28,7 @@ from kvorum.guests.registry import config_file
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.records import primary
 from kvorum.replication.records.contents import read_shared_storages, uuid_of
-from kvorum.replication.records.record import Failover
-from kvorum.replication.records.replica import Point
-from kvorum.replication.records.retention import oldest_first
 from kvorum.replication.records.states import History
-from kvorum.replication.transfer.old_disks import point_of
 from kvorum.storage import identities
 from kvorum.storage.claims import names_in
 
@@ -57,23 +52,22 @@ class Tenure(msgspec.Struct, frozen=True, kw_only=True):
     ) -> dict[str, str]:
         """Returns a failover's volumes, with those of this note for the disks that its ``guest`` has now.
 
-        A volume that was no such disk any more stays listed, under a key that is no disk's.
+        A volume that was no such disk any more stays listed, under a key that is no disk's. A disk that the
+        failover has never heard of joins the list.
         """
         disks = local_disks(parse_config(self.vmid, self.config), shared)
         noted = {key: disk.file for key, disk in disks.items() if not is_foreign(self.vmid, disk)}
         keys = listed.keys() & (guest.disks if guest is not None else noted)
         volumes = {key: noted[key] for key in listed if key in keys and key in noted}
         rest = {key: name for key, name in listed.items() if name not in volumes.values()}
-        return volumes | {f"former-{key}" if key in keys else key: name for key, name in rest.items()}
+        volumes |= {f"former-{key}" if key in keys else key: name for key, name in rest.items()}
+        return volumes | self.unheard_of(volumes)
 
-    def points_left(self, record: Failover, disks: Mapping[str, str]) -> tuple[Point, ...]:
-        """Returns the restore points that the guest had in its ``disks`` on this node when it failed over."""
-        snapshots = oldest_first(tree.restore_points(parse_config(self.vmid, self.config)))
-        # The failover does not list them all, because its node may have slept through a migration.
-        carried = {name for labels in record.kept_snapshots.values() for name in labels}
-        own = {name: name for name in disks.values()}
-        points = (point_of(each, own, record.job) for each in snapshots if each.name not in carried)
-        return tuple(each for each in points if each.disks)
+    def unheard_of(self, listed: Mapping[str, str]) -> dict[str, str]:
+        """Returns the disks of which a failover lists neither the key nor the volume."""
+        return {
+            k: name for k, name in self.volumes.items() if k not in listed and name not in listed.values()
+        }
 
     def differs(self, other: Tenure) -> bool:
         """Returns whether another note is worth a write. Settings that name no volume are not."""

@@ -13,7 +13,6 @@ import calendar
 import itertools
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -25,14 +24,6 @@ from kvorum.replication.records.record import LAST_STATE_NAME
 from kvorum.replication.records.replica import Point, Replica, renamed, states, things
 from kvorum.replication.records.states import State
 from kvorum.storage import names
-
-
-class PlacedPoint(NamedTuple):
-    """A restore point in the disks of a last state."""
-
-    point: Point
-    keys: Mapping[str, str]
-    """Maps the key of each of its disks in the last state to the key that the disk had in the point."""
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,6 +59,8 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     """The bytes of data that it has, or 0 if that is unknown. A snapshot shares some with its volume."""
     points: tuple[Point, ...] = ()
     """The restore points that the guest had in these disks. The replica that reuses the disks gets them."""
+    former_volumes: tuple[str, ...] = ()
+    """The other volumes that have its ``points`` or the guest's snapshots. That replica gets them too."""
 
     @property
     def all_volumes(self) -> list[str]:
@@ -97,14 +90,6 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
         """The state itself, and the restore points in its disks."""
         return {self.thing, *things(self.vmid, self.points)}
 
-    def points_by_key(self) -> list[PlacedPoint]:
-        """Returns the restore points. Their disks may have got other keys since."""
-        keys = {name: key for key, name in (*self.volumes.items(), *self.unchanged_volumes.items())}
-        return [
-            PlacedPoint(each, {keys[name]: then for then, name in each.disks.items() if name in keys})
-            for each in self.points
-        ]
-
     def renamed(self, name: Callable[[str], str]) -> LastState:
         """Returns the record in which ``name`` has replaced each volume."""
         return replace(
@@ -112,6 +97,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
             volumes={key: name(each) for key, each in self.volumes.items()},
             unchanged_volumes={key: name(each) for key, each in self.unchanged_volumes.items()},
             points=tuple(point.renamed(name) for point in self.points),
+            former_volumes=tuple(map(name, self.former_volumes)),
         )
 
 

@@ -229,7 +229,8 @@ class LastStateClaims(Claimant):
     def _claims_of(self, state: LastState) -> Iterator[Claim]:
         type = GuestType.of_text(state.config)
         guest = type.label(state.vmid)
-        for key, name in (*state.volumes.items(), *state.unchanged_volumes.items()):
+        former = (("a former disk", name) for name in state.former_volumes)
+        for key, name in (*state.volumes.items(), *state.unchanged_volumes.items(), *former):
             yield Claim(
                 name=name, type=self.label, holder=state.id,
                 reason=f"it has the kept replica of {key} of {guest} from before its failover",

@@ -138,6 +138,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The session in which the replica is in sync. The failover then takes no older restore point."""
     state: State | None = None
     """The state of the disks on ``source``, if it is known. That is so if the replica lacked nothing."""
+    config: str = ""
+    """The guest's configuration on ``source``, if it had restore points. That node may have no note yet."""
 
     @property
     def last_heartbeat(self) -> float:

@@ -426,15 +426,17 @@ def sealed(replica: Replica, at: float) -> Replica:
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
     """Returns the record of a replica that has lost some volumes. Its restore points keep the other disks."""
-    points = (
-        msgspec.structs.replace(point, disks={k: v for k, v in point.disks.items() if v not in gone})
-        for point in replica.points
-    )
+
+    def rest(points: Iterable[Point]) -> tuple[Point, ...]:
+        disks = ((each, {k: v for k, v in each.disks.items() if v not in gone}) for each in points)
+        return tuple(msgspec.structs.replace(point, disks=left) for point, left in disks if left)
+
     volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in gone}
     return msgspec.structs.replace(
         replica,
         volumes=volumes,
-        points=tuple(point for point in points if point.disks),
+        points=rest(replica.points),
+        inherited=rest(replica.inherited),
         snapshots={volume: labels for volume, labels in replica.snapshots.items() if volume not in gone},
         kept=tuple(volume for volume in replica.kept if volume not in gone),
     )
@@ -553,7 +555,7 @@ def orphaned_snapshots(replica: Replica, volume: str, snapshots: Collection[str]
 
 def unneeded(replica: Replica) -> list[str]:
     """Returns the replica's volumes that belong to no current disk, restore point or snapshot."""
-    used = {volume for point in replica.points for volume in point.disks.values()}
+    used = {volume for point in (*replica.inherited, *replica.points) for volume in point.disks.values()}
     used |= {volume for volume, _ in replica.volumes.values()} | {*replica.kept}
     return [volume for volume in replica.all_volumes if volume not in used]
 

@@ -103,7 +103,7 @@ class DiskNames:
             return
         replica = await self.settled(job)
         keys = {name: KEPT for name in replica.kept if f"-{PREFIX}" not in name}
-        keys |= {v: key for point in replica.points for key, v in point.disks.items()}
+        keys |= {v: key for point in (*replica.inherited, *replica.points) for key, v in point.disks.items()}
         for name, key in keys.items():
             volume = VolumeId.parse(name)
             kind = self._storages.of(volume)
