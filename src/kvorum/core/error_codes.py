@@ -234,10 +234,6 @@ class ErrorCode(Enum):
     CHANGE_PENDING = "Warning: a change takes effect at the guest's next start.", "keys"
     ADDRESS_UNKNOWN = "Warning: the launched VM has shown no address.", "vmid"
     DISK_NOT_BACKED_UP = "Warning: a disk is on no storage, so the backup lacks it.", "drive", "file"
-    RESTORE_POINT_REMOVED = (
-        "Warning: a migration removes an earlier replica inside the old disks.",
-        "snapshot",
-    )
 
     def __init__(self, meaning: str, *value_names: str) -> None:
         self.meaning = meaning

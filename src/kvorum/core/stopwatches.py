@@ -34,14 +34,25 @@ class Stopwatches:
         self._saved_at: float | None = None
         self._lock = asyncio.Lock()
 
-    async def read(self, group: str, names: Iterable[str]) -> dict[str, float]:
-        """Returns the seconds since each name was first given. Forgets the group's other names."""
+    async def start(self, group: str, name: str) -> None:
+        """Make a name its group's only one, at the age of zero. It outlasts a crash."""
+        await self.read(group, ())
+        await self.read(group, [name])
+        async with self._lock:
+            await self._save()
+
+    async def read(self, group: str, names: Iterable[str] | None = None) -> dict[str, float]:
+        """Returns the seconds since each name was first given. Forgets the group's other names.
+
+        Without ``names``, the group keeps those that it has.
+        """
         async with self._lock:
             if self._ages is None:
                 self._ages = await asyncio.to_thread(lenient.from_json_file, self._path, _Ages) or {}
             now = clock.now()
             passed_s = now - self._read_at.pop(group, now)
             before = self._ages.pop(group, {})
+            names = before if names is None else names
             after = {name: before[name] + passed_s if name in before else 0.0 for name in names}
             if after:
                 self._ages[group] = after

@@ -12,29 +12,29 @@ from kvorum.keep.permit import Permit, Thing
 
 
 class Promise(NamedTuple):
-    """What was promised about one replica."""
+    """What was promised about one replica. The order of a sequence says which one is newer."""
 
     state: Thing
-    at: float
-    """Its date, in Unix seconds. The order of a sequence says which one is newer."""
     is_retained: bool = False
     """Whether the rules of the job that has made it still keep it."""
     until: float = 0.0
     """For one that undoes going back: the end of its day, in Unix seconds."""
     is_read: bool = False
+    rescue: float = 0.0
+    """The ``rescued_at`` under which it was made, or 0. So no date has to say that it is from after that."""
 
 
 class Holds(NamedTuple):
     """What keeps replicas beyond their promises."""
 
     rescued_at: float | None = None
-    """The time of a rescue, while a node that has missed it is absent."""
+    """The time of a rescue, while a node that has missed it is absent. It only identifies the rescue."""
     young: Collection[Thing] = ()
     """The undo states whose day has not passed by a clock that can't jump."""
 
     def keep(self, promise: Promise) -> bool:
         """Returns whether a replica must not expire."""
-        is_older = self.rescued_at is not None and int(promise.at) <= self.rescued_at
+        is_older = self.rescued_at is not None and promise.rescue != self.rescued_at
         return is_older or promise.state in self.young
 
 

@@ -91,7 +91,8 @@ def replication(base: Base) -> Part:
     _copies(base)
     receiver, keeper, failovers, inventory = get(Receiver), get(CopyKeeper), get(Failovers), get(Inventory)
     replicas, last_states = receiver.replicas, get(LastStates)
-    sender = add(Sender, Sender(manager, storages, points, base.peers, base.paths.replication_run))
+    wanted = Stopwatches(state / "wanted-replicas.json")
+    sender = add(Sender, Sender(manager, storages, points, base.peers, base.paths.replication_run, wanted))
     reader = get(FreshnessReader)
     sessions = add(
         Sessions, Sessions(manager, storages, points, sender, partial(waits_to_go_off, store), failures)

@@ -3,7 +3,7 @@
 Those nodes may know of pins, tests and states that the others have never heard of. So nothing from before the
 rescue expires until they are back or removed::
 
-    if (rescue := rescue_marker.pending(store)) and point.at <= rescue.time:
+    if (rescue := rescue_marker.pending(store)) and point.rescue != rescue.time:
         ...  # it stays
 """
 

@@ -15,6 +15,7 @@ from skips import needs_qemu
 from kvorum.access import AccessAuthority
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Context, Identity, Peers
 from kvorum.lifecycle.manager import GuestManager
@@ -67,7 +68,12 @@ async def test_a_run_finds_every_method_of_its_target(
         disk = storages.of(volume).path(volume)
         await store.write("nodes/n1/qemu-server/100.conf", f"#Täst\nname: a\nscsi0: {volume},size=8M\n")
         sender = Sender(
-            services.get(GuestManager), storages, services.get(PointsInTime), services.get(Peers), paths.run
+            services.get(GuestManager),
+            storages,
+            services.get(PointsInTime),
+            services.get(Peers),
+            paths.run,
+            Stopwatches(paths.state / "wanted"),
         )
         sent = []
         for byte in (1, 2):  # first all data, then the difference
@@ -112,7 +118,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         await store.write(path, text)
         sender = Sender(
             services.get(GuestManager), services.get(Storages), services.get(PointsInTime),
-            services.get(Peers), paths.run,
+            services.get(Peers), paths.run, Stopwatches(paths.state / "wanted"),
         )  # fmt: skip
         sent = await sender.run(jobs(store)["100-0"], Lines())
         await sender.close()

@@ -134,7 +134,8 @@ async def test_the_state_that_is_kept_for_a_day_outlasts_its_job(three_nodes, en
     assert [name for name in cluster["n2"].images() if name.startswith("vm-100-")] == []
 
 
-async def test_nothing_from_before_a_rescue_expires_until_the_other_nodes_are_back(three_nodes):
+@pytest.mark.parametrize("marker", ["1000\n", "99999999999\n", "damaged"], ids=["past", "future", "damaged"])
+async def test_only_what_is_from_before_a_rescue_stays_until_the_other_nodes_are_back(three_nodes, marker):
     cluster = three_nodes
     await cluster.create(100, scsi0=LOCAL, start=1)
     await add_job(cluster, 0, "n2", "keep-last=2")
@@ -142,9 +143,9 @@ async def test_nothing_from_before_a_rescue_expires_until_the_other_nodes_are_ba
     await migrate(cluster, "n2")
     in_replica = await point_with(cluster, 2)
     await cluster["n3"].kill()
-    await cluster.store.write(rescue_marker.FILE.format(node="n3"), f"{int(time.time()) + 1}\n")
-    for byte in (3, 4):
-        await point_with(cluster, byte)
+    await cluster.store.write(rescue_marker.FILE.format(node="n3"), marker)
+    later = [await point_with(cluster, byte) for byte in (3, 4, 6)]
+    assert await listed(cluster) & {*later} == {*later[1:]}
     await migrate(cluster, "n1")
     assert await listed(cluster) >= {in_guest, in_replica}
     await cluster["n3"].boot()

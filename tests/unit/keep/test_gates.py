@@ -24,6 +24,8 @@ from kvorum.keep.permit import NOTHING, NotPermitted, Thing
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots as GuestSnapshots
 from kvorum.qemu.transport.serving import OpenVolumes
+from kvorum.replication.copies.promotion import commit
+from kvorum.replication.records.primary import Move
 from kvorum.replication.transfer import volumes as replica_volumes
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.rollback import Rollback
@@ -165,6 +167,7 @@ async def test_each_gate_refuses_the_permit_for_another_thing_and_changes_nothin
         lambda: node.snapshots.roll_back(100, "one", WRONG, who=ROOT, log=Lines()),
         lambda: registry.replace(config, without, who=ROOT, permit=WRONG),
         lambda: gate.commit_new_disks(Operation(Kind.RESTORE, 100, Origin.USER), config, without, WRONG),
+        lambda: commit(registry.store, registry.file(100), Move("n2", without, {}, None, permit=WRONG), ROOT),
         operate,
     ):
         with pytest.raises(NotPermitted):

@@ -64,6 +64,7 @@ USERS = {
         "operations/vm/change.py",
         "operations/volumes/unfinished.py",
         "replication/copies/last_state.py",
+        "replication/copies/point_snapshots.py",
         "replication/copies/promotion.py",
         "replication/transfer/old_disks.py",
         "replication/transfer/target.py",

@@ -7,7 +7,7 @@ from permits import ANYTHING
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Unreadable
 from kvorum.keep import rules
-from kvorum.keep.permit import NotPermitted, Thing
+from kvorum.keep.permit import NOTHING, NotPermitted, Thing
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.indexes import Indexes, LastStateClaims, ReplicaClaims
 from kvorum.replication.records.replica import Point, Replica
@@ -22,7 +22,7 @@ def indexes(tmp_path):
     replica = Replica(job="100-0", vmid=100, guest="g", all_volumes=(COPY,), points=(point,))
     state = LastState(vmid=100, job="100-0", snapshot="s", volumes={"scsi0": COPY})
     indexes = Indexes(tmp_path)
-    indexes.edit(100, lambda index: index.with_records([replica], [state]))
+    indexes.edit(100, lambda index: index.with_records([replica], [state]), NOTHING)
     return indexes
 
 
@@ -42,7 +42,7 @@ async def test_a_damaged_index_stays_and_claims_its_volumes_until_it_is_repaired
     with pytest.raises(Unreadable, match=path.name):
         indexes.replica("100-0")
     with pytest.raises(Unreadable, match=path.name):
-        indexes.edit(100, lambda index: index.without_replica("100-0"))
+        indexes.edit(100, lambda index: index.without_replica("100-0"), NOTHING)
     claims = await LastStateClaims(indexes).claims(())
     assert COPY in {claim.name for claim in claims if str(path) in claim.reason}
     path.write_text(text)
@@ -73,5 +73,5 @@ def test_an_index_loses_a_state_only_for_a_permit_that_names_it(indexes, change,
 
 def test_a_state_that_passes_to_another_job_needs_no_permit(indexes):
     aside = replace(indexes.replica("100-0"), job="100-900")
-    indexes.edit(100, lambda index: index.with_replica(aside).without_replica("100-0"))
+    indexes.edit(100, lambda index: index.with_replica(aside).without_replica("100-0"), NOTHING)
     assert indexes.of(100).records.replicas == (aside,)

@@ -21,6 +21,7 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.vm_config import VmConfig
 from kvorum.ha.methods import groups as ha_groups
 from kvorum.interface import Context, Identity, Services
+from kvorum.keep.permit import NOTHING
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
 from kvorum.replication.copies.promotion import commit
@@ -146,7 +147,7 @@ async def test_many_guests_that_fail_over_at_once_all_get_their_job_reversed(sto
         file = store.read(config_path("n1", vmid))
         assert file is not None
         record = Failover(vmid=vmid, job=f"{vmid}-0", source="n2", target="n1", at=1.0, lost_s=0.0)
-        move = Move("n1", VmConfig.parse(vmid, "cores: 2\n"), {}, None, Branch(), record)
+        move = Move("n1", VmConfig.parse(vmid, "cores: 2\n"), {}, None, Branch(), record, permit=NOTHING)
         await commit(store, file, move, "root@pam")
 
     await asyncio.gather(*map(fail_over, WRITERS))

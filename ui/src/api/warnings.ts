@@ -49,7 +49,6 @@ const QUIET = new Set<string | undefined>([
   "ha-replica-pending",
   "image-not-refreshed",
   "node-not-shut-down",
-  "restore-point-removed",
   "snapshot-job-leaves-out",
   "storage-untested",
   "sync-ended",

@@ -216,8 +216,6 @@ export const deErrors: ErrorText = {
       "VM {vmid} hat keine Adresse gezeigt. Sehen Sie in die Konsole, und prüfen Sie, ob die Bridge einen DHCP-Server erreicht.",
     "disk-not-backed-up":
       "Die Festplatte {drive} ({file}) liegt auf keinem Storage und fehlt daher in der Sicherung.",
-    "restore-point-removed":
-      "Das frühere Replikat {snapshot} liegt in den alten Festplatten und geht verloren.",
     "old-connection": "Dafür ist eine neue Verbindung nötig. Versuchen Sie es erneut.",
     "firewall-cuts-access":
       "Nach dieser Änderung erreicht Ihre Adresse {address} Port {port} von {node} nicht mehr.",

@@ -175,7 +175,6 @@ export const enErrors = {
     "address-unknown":
       "VM {vmid} has shown no address. Look at its console, and check that its bridge reaches a DHCP server.",
     "disk-not-backed-up": "The disk {drive} ({file}) is not on a storage, so the backup lacks it.",
-    "restore-point-removed": "The earlier replica {snapshot}, which lies inside the old disks, is removed.",
     "old-connection": "This needs a new connection. Try again.",
     "firewall-cuts-access":
       "After this change, your address {address} could no longer reach port {port} of {node}.",

@@ -15,12 +15,11 @@ from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import Signal
-from kvorum.guests import snapshot_tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation, Origin
 from kvorum.guests.registry import MOUNTED, SUSPENDED, Registry
-from kvorum.keep.permit import NOTHING, Permit
+from kvorum.keep.permit import Permit
 
 if TYPE_CHECKING:
     from kvorum.interface import TaskLog, Work
@@ -60,7 +59,9 @@ class Participant:
     async def finish(self, operation: Operation) -> None:
         """Follow an operation that has ended or failed, and still holds the mutex."""
 
-    async def commit_new_disks(self, operation: Operation, before: GuestConfig, after: GuestConfig) -> bool:
+    async def commit_new_disks(
+        self, operation: Operation, before: GuestConfig, after: GuestConfig, permit: Permit
+    ) -> bool:
         """Write a configuration in which all disks are new, if that needs more. Returns whether it did."""
         return False
 
@@ -251,13 +252,12 @@ class Gate:
             yield
 
     async def commit_new_disks(
-        self, operation: Operation, before: GuestConfig, after: GuestConfig, permit: Permit = NOTHING
+        self, operation: Operation, before: GuestConfig, after: GuestConfig, permit: Permit
     ) -> None:
         """Like ``Registry.replace``, for an operation within ``hold`` that has made all disks anew."""
         self._registry.check_containers_volumes(after, operation.who)  # a participant writes by itself
-        permit.check(*(snapshot_tree.states(before) - snapshot_tree.states(after)))
         for participant in self._participants():
-            if await participant.commit_new_disks(operation, before, after):
+            if await participant.commit_new_disks(operation, before, after, permit):
                 return
         await self._registry.replace(
             before, after, who=operation.who, rewritten=volumes_of(after), is_restored=True, permit=permit

@@ -15,6 +15,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.snapshot_tree import Snapshot
 from kvorum.interface import TaskLog
+from kvorum.keep.permit import NOTHING, Permit
 from kvorum.operations.migration.request import Request, Seeds
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.qemu.sync_nodes import Endpoint
@@ -57,8 +58,8 @@ class Protection:
     """The states of the EFI disk and the TPM that ``arriving`` needs."""
     staying: Sequence[str] = ()
     """The snapshots that become restore points, the oldest first."""
-    expired: Collection[str] = ()
-    """The snapshots that exceed the job's number of restore points."""
+    permit: Permit = NOTHING
+    """Covers the snapshots that leave the guest's configuration: those ``staying``, and the expired ones."""
     extra: bool = False
     """As in ``Departure``."""
     point: str = ""
@@ -102,7 +103,9 @@ class Turn(ABC):
         """Let the new volumes, which are complete, take no more writes."""
 
     @abstractmethod
-    def promote(self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None) -> None:
+    def promote(
+        self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None, permit: Permit
+    ) -> None:
         """Like ``Copies.promote``. The commit also records that the new replica is in sync."""
 
     @abstractmethod
@@ -176,12 +179,19 @@ class Copies(ABC):
 
     @abstractmethod
     def promote(
-        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
+        self,
+        edit: Edit,
+        file: File,
+        moved: GuestConfig,
+        target: str,
+        ids: Ids | None,
+        epoch: int | None,
+        permit: Permit,
     ) -> None:
         """Add a migration's commit to ``edit``. Raises ``KvorumError`` if the guest must stay.
 
         The commit replaces the configuration ``file`` with ``moved`` on the target, and makes the disks there
-        the guest's primary copy. They get these ``ids``.
+        the guest's primary copy. They get these ``ids``. ``permit`` must cover the snapshots that go.
         """
 
     @abstractmethod

@@ -24,7 +24,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.current_task import report_downtime
-from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.core.guest_types import GuestType
@@ -39,6 +39,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import path_on
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import Peers, TaskLog
+from kvorum.keep.permit import NOTHING, Permit
 from kvorum.lifecycle import next_start
 from kvorum.lifecycle.container_runner import volumes_of
 from kvorum.lifecycle.manager import GuestManager
@@ -430,19 +431,24 @@ class Migration:
             )
 
     async def _plan_protection(self) -> None:
-        """Decide what becomes of the old disks and of the restore points, and warn about each loss."""
-        request = self._request
-        if all(disk.shared for disk in request.disks):
-            return
-        config, kept = self._parsed(self._config_text), set[str]()
-        plan = await self._services.copies.protection(config, request, self._options.target, self._log)
-        if plan is not None:
-            self._protection, kept = plan, {*plan.staying, *plan.expired}
-            self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
-        kept |= tree.snapshots(self._parsed(request.config)).keys()
-        for name in sorted(tree.snapshots(config).keys() - kept):
-            text = f"the earlier replica '{name}' inside the disks on this node is removed"
-            self._log.warn(CodedWarning(text, ErrorCode.RESTORE_POINT_REMOVED.cause(snapshot=name)))
+        """Decide what becomes of the old disks and of the restore points. Refuse to lose one of these."""
+        request, config = self._request, self._parsed(self._config_text)
+        if not all(disk.shared for disk in request.disks):
+            plan = await self._services.copies.protection(config, request, self._options.target, self._log)
+            if plan is not None:
+                self._protection = plan
+                self._request = msgspec.structs.replace(request, seeds=plan.seeds, bitmap=plan.bitmap)
+        dropped = tree.states(config) - tree.states(self._parsed(request.config))
+        if lost := sorted(each.part for each in dropped if not self._permit.covers(each)):
+            raise MigrationFailed(
+                f"the earlier replica '{lost[0]}' can't move to node '{self._options.target}', and can't "
+                "stay here; choose a target storage with snapshots, or delete that replica first (see "
+                f"'{config.type.timeline(config.vmid)}')"
+            )
+
+    @property
+    def _permit(self) -> Permit:
+        return self._protection.permit if self._protection is not None else NOTHING
 
     async def _record_commit(self) -> None:
         """Record on disk what a restarted node needs to finish the migration, if the commit has happened."""
@@ -577,9 +583,9 @@ class Migration:
             if moved or any(not disk.shared for disk in self._request.disks):
                 ids = disk_ids.after_change(store, before, renamed(before, moved), moved)
             if self._turn is not None:
-                self._turn.promote(edit, file, after, ids, self._epoch)
+                self._turn.promote(edit, file, after, ids, self._epoch, self._permit)
             else:
-                copies.promote(edit, file, after, options.target, ids, self._epoch)
+                copies.promote(edit, file, after, options.target, ids, self._epoch, self._permit)
 
         await move_configuration(store, options.vmid, self._version, move, who=options.who)
 

@@ -21,6 +21,7 @@ from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.registry import path_on
 from kvorum.interface import TaskLog
+from kvorum.keep.permit import NOTHING, Permit
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
@@ -77,11 +78,15 @@ class PrimaryGuard(Participant):
         if config is not None and not self._local_volumes(config):
             await accept_disks(store, vmid, store.node, operation.who)  # there is nothing to lose
 
-    async def commit_new_disks(self, operation: Operation, before: GuestConfig, after: GuestConfig) -> bool:
+    async def commit_new_disks(
+        self, operation: Operation, before: GuestConfig, after: GuestConfig, permit: Permit
+    ) -> bool:
         if self._away(operation.vmid) is None:
             return False
         file = self._registry.file_of(before)
-        await edit_files(self._store, lambda edit: _declare_primary(edit, file, after), who=operation.who)
+        await edit_files(
+            self._store, lambda edit: _declare_primary(edit, file, after, permit), who=operation.who
+        )
         return True
 
     def _away(self, vmid: int) -> GuestConfig | None:
@@ -143,12 +148,12 @@ async def accept_disks(store: Store, vmid: int, node: str, who: str) -> None:
     def change(edit: Edit) -> None:
         file = edit.original(path_on(edit.store, node, vmid))
         if file and primary.node_of(store, vmid) not in ("", node) and not failover.pending(store, vmid):
-            _declare_primary(edit, file, parse_config(vmid, file.text, file.path))
+            _declare_primary(edit, file, parse_config(vmid, file.text, file.path), NOTHING)
 
     await edit_files(store, change, who=who)
 
 
-def _declare_primary(edit: Edit, file: File, config: GuestConfig) -> None:
+def _declare_primary(edit: Edit, file: File, config: GuestConfig, permit: Permit) -> None:
     """Replace the configuration ``file``, and promote the volumes that ``config`` names on its node.
 
     The old primary, which has the disks of ``file``, becomes a last state. So does each replica.
@@ -163,6 +168,5 @@ def _declare_primary(edit: Edit, file: File, config: GuestConfig) -> None:
         settled=True, volumes=volumes, guest=read_identity(store, config), uuid=uuid_of(before),
         lost_at=now, is_voluntary=store.membership.is_online(source),
     )  # fmt: skip
-    primary.promote(
-        edit, file, primary.Move(node, config, {}, None, primary.Branch(), record if volumes else None)
-    )
+    move = primary.Move(node, config, {}, None, primary.Branch(), record if volumes else None, permit=permit)
+    primary.promote(edit, file, move)

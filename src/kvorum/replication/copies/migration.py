@@ -23,6 +23,7 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_ids import Ids
 from kvorum.interface import TaskLog
+from kvorum.keep.permit import Permit
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
 from kvorum.operations.migration.request import Request
@@ -202,9 +203,16 @@ class ReplicaCopies(Copies):
         return await primary.begin(store, vmid, Promotion(target, copy.job if copy else "", by=store.node))
 
     def promote(
-        self, edit: Edit, file: File, moved: GuestConfig, target: str, ids: Ids | None, epoch: int | None
+        self,
+        edit: Edit,
+        file: File,
+        moved: GuestConfig,
+        target: str,
+        ids: Ids | None,
+        epoch: int | None,
+        permit: Permit,
     ) -> None:
-        primary.promote(edit, file, primary.Move(target, moved, ids, epoch))
+        primary.promote(edit, file, primary.Move(target, moved, ids, epoch, permit=permit))
 
     def staying(self, config: GuestConfig, target: str) -> Collection[str]:
         job = self._job(config.vmid, target)

@@ -189,7 +189,12 @@ def left_behind(config: GuestConfig, request: Request, shared: Collection[str]) 
         if each.name not in migrating and each.disks
         if all(disk.volume and disk.volume.storage not in shared for disk in each.disks.values())
     ]
-    return Protection("", staying=staying) if staying else None
+    return Protection("", staying=staying, permit=_passed_on(config.vmid, staying)) if staying else None
+
+
+def _passed_on(vmid: int, staying: Iterable[str]) -> Permit:
+    """Returns the permit for the points that the migration's intent passes to a replica on this node."""
+    return rules.recorded(Thing.of_state(vmid, name) for name in staying)
 
 
 def across_migration(
@@ -222,8 +227,9 @@ def across_migration(
     unkept |= {each.snapshot for each in points if each.extra}
     # The new replica takes a former disk over with its points, and removes it when they expire there.
     unkept -= {each.name for each in here if not files >= {disk.file for disk in each.disks.values()}}
-    times = [*dated(here), *(Dated(each.snapshot, each.at) for each in points)]
-    going = {each.part for each in _expired(config.vmid, times, unkept, holds).things}
+    rescues = {each.name: 0.0 for each in here} | {each.snapshot: each.rescue for each in points}
+    permit = _expired(config.vmid, rescues, unkept, holds)
+    going = {each.part for each in permit.things}
     expired = going & {each.name for each in (*own, *(there if job.points > 1 else ()))}
     for name in sorted(expired):
         log.line(detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}"))
@@ -259,12 +265,16 @@ def across_migration(
             f"the earlier replicas of job {job.id} with the ids {', '.join(lost)} are lost, because {why}"
         )
     staying = [each.name for each in here if each.name not in going]
-    return Protection(job.id, {}, arriving, seeds, staying, expired, extra=job.points > 1, unseeded=unseeded)
+    permit |= _passed_on(config.vmid, staying)
+    return Protection(job.id, {}, arriving, seeds, staying, permit, extra=job.points > 1, unseeded=unseeded)
 
 
-def _expired(vmid: int, points: Iterable[Dated], unkept: Collection[str], holds: Holds) -> Permit:
-    """Returns the permit for those of the ``unkept`` points that nothing holds."""
-    promises = (Promise(Thing.of_state(vmid, name), at, name not in unkept) for name, at in points)
+def _expired(vmid: int, points: Mapping[str, float], unkept: Collection[str], holds: Holds) -> Permit:
+    """Returns the permit for the ``unkept`` points that nothing holds. ``points`` has ``Promise.rescue``."""
+    promises = (
+        Promise(Thing.of_state(vmid, name), name not in unkept, rescue=rescue)
+        for name, rescue in points.items()
+    )
     return keeping.expired(promises, holds, now=0.0)
 
 
@@ -352,11 +362,11 @@ async def expire(
 
     here = deletable()
     unkept = job.retention.expired(in_replica, dated(here))
-    permit = _expired(vmid, dated(here), unkept, of_cluster(manager.store))
+    permit = _expired(vmid, {each.name: 0.0 for each in here}, unkept, of_cluster(manager.store))
     expired = {each.part for each in permit.things}
     rest = [
-        Promise(Thing.of_state(vmid, name), at, name not in expired)
-        for name, at in (*dated(here), *in_replica[-1:])
+        Promise(Thing.of_state(vmid, name), name not in expired)
+        for name, _ in (*dated(here), *in_replica[-1:])
     ]
     middle = keeping.giving_way(rest, thins=job.retention.gives_way, is_full=False)
     if middle.things and await _needs_room(manager, storages, vmid, here):

@@ -156,7 +156,8 @@ class Promoter:
             guest = contents.read_identity(store, after)
             left = None if keeps_disks else _state_left(store, record, before, copy, branch)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
-            move = Move(store.node, after, {}, epoch, branch or Branch(), record)
+            lacking = rules.vanished(tree.states(before), found=(Thing.of_state(vmid, n) for n in held.names))
+            move = Move(store.node, after, {}, epoch, branch or Branch(), record, permit=lacking)
             await self._manager.starter.tracker.begin_anew(vmid)
             async with self._committing:
                 await commit(store, file, move, who, offline)

@@ -112,7 +112,7 @@ class StrayPoints:
         thinning = {id for id, job in jobs(self._store).items() if job.retention.gives_way}
         strays = replace(replica, points=tuple(each for each in replica.points if each.job))
         middle = {each.id for each in strays.points if each.job in thinning and not each.until}
-        present = Promise(Thing.of_state(replica.vmid, CURRENT), time.time(), is_retained=True)
+        present = Promise(Thing.of_state(replica.vmid, CURRENT), is_retained=True)
         permit = keeping.giving_way([*core.promises(strays, middle, ()), present], thins=True, is_full=True)
         return permit if permit.things and await is_short(self._storages, replica.all_volumes) else NOTHING
 

@@ -67,7 +67,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
 
     async def work(log: TaskLog) -> None:
         with kept:
-            await rollback.want(job, p.point)
+            await ctx.service(Sender).wanted.start(job.id, p.point)
             async with power.switched_off(manager, job.vmid, who, log, wanted=p.shutdown):
                 await rollback.run(job, p.point, match.permit, saves=p.keep, who=who, log=log)
         if p.start:

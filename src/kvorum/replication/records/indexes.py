@@ -84,7 +84,7 @@ class Indexes:
             raise Unreadable(stored.error)
         return stored.records.replica(job)
 
-    def edit(self, vmid: int, change: Callable[[Index], Index], permit: Permit = NOTHING) -> None:
+    def edit(self, vmid: int, change: Callable[[Index], Index], permit: Permit) -> None:
         """Change a guest's index durably. Raises ``KvorumError``.
 
         ``permit`` must cover each state that the index loses, because clean-ups remove what it does not list.
@@ -103,7 +103,7 @@ class Indexes:
         def edit() -> None:
             for vmid, stored in self.all().items():
                 if change(stored.index) != stored.index:
-                    self.edit(vmid, change)
+                    self.edit(vmid, change, NOTHING)
 
         await durable.in_thread(edit)
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import msgspec
@@ -23,11 +23,13 @@ from msgspec.structs import replace
 
 from kvorum.core import plain_text
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import disk_ids
+from kvorum.guests import disk_ids, snapshot_tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.guests.disk_ids import Ids
 from kvorum.guests.registry import Registry, missing_folders
+from kvorum.keep.permit import Permit
 from kvorum.replication.records import by_time, derived, failover, freshness, states
 from kvorum.replication.records import record as records
 from kvorum.replication.records.config import FILE, changed, has_job, jobs, jobs_of, turned
@@ -308,6 +310,8 @@ class Move:
     """Lists the disks that the old primary's node must keep as a last state."""
     turns: tuple[str, str] | None = None
     """For a live migration in sync: the session that ends with it, and the one that begins."""
+    permit: Permit = field(kw_only=True)
+    """Covers each snapshot that the guest's configuration loses."""
 
 
 async def begin(store: Store, vmid: int, promotion: Promotion, who: str = ROOT) -> int | None:
@@ -329,10 +333,13 @@ def _new_tag() -> str:
 def promote(edit: Edit, file: File, move: Move) -> None:
     """Make a prepared copy the primary, move the configuration ``file`` to its node, and turn the jobs.
 
-    Raises ``KvorumError`` if the configuration has changed, or if the promotion was cancelled.
+    Raises ``KvorumError`` if the configuration has changed, if the promotion was cancelled, or if the
+    move's permit lacks a snapshot.
     """
     store, vmid, node = edit.store, move.config.vmid, move.node
     edit.check_unchanged(file)
+    had = snapshot_tree.states(parse_config(vmid, file.text, file.path))
+    move.permit.check(*(had - snapshot_tree.states(move.config)))
     before = _original(edit, vmid)
     assert before is not None, "the guest exists"
     has_record = read(store, vmid) is not None or move.failover is not None

@@ -92,6 +92,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """For a point that undoes a rollback: until when it stays, whatever its job keeps, in Unix seconds."""
     job: str = ""
     """For a point outside its job's replica: that job's id, or ``NO_JOB`` (see ``stray_points``)."""
+    rescue: float = 0.0
+    """As in ``Promise``."""
 
     def state_with(self, session: str = "") -> State | None:
         """Returns the id of the point's content, or of what a later ``session`` has made of it."""
@@ -282,10 +284,10 @@ def promises(replica: Replica, retained: Collection[str], held: Collection[str])
     return [
         Promise(
             Thing.of_state(replica.vmid, each.snapshot),
-            each.at,
             each.id in retained,
             each.until,
             each.id in held,
+            each.rescue,
         )
         for each in replica.points
     ]

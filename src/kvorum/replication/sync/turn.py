@@ -19,6 +19,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_ids import Ids
 from kvorum.keep import rules
+from kvorum.keep.permit import Permit
 from kvorum.operations.migration.copies import Copy, LeavesSync, Turn
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.qemu.sync_nodes import Endpoint
@@ -77,9 +78,13 @@ class SyncTurn(Turn):
         if self._converted:
             await self._receiver.sessions.deactivate(self._job.id, self._new)
 
-    def promote(self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None) -> None:
+    def promote(
+        self, edit: Edit, file: File, moved: GuestConfig, ids: Ids | None, epoch: int | None, permit: Permit
+    ) -> None:
         primary.promote(
-            edit, file, primary.Move(self._job.target, moved, ids, epoch, turns=(self._old, self._new))
+            edit,
+            file,
+            primary.Move(self._job.target, moved, ids, epoch, turns=(self._old, self._new), permit=permit),
         )
 
     async def keep(self, left: Departure) -> None:

@@ -457,7 +457,7 @@ class Replicas:
         held = [id for job_id, id in self._readers if job_id == job]
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
-        point = msgspec.structs.replace(point, ids=ids, stamps=stamps)
+        point = msgspec.structs.replace(point, ids=ids, stamps=stamps, rescue=holds.rescued_at or 0.0)
         after = core.completed(replica, point, keep, held, holds, given_up)
         permit = core.expired(replica, after, held)
         if is_short:
@@ -714,7 +714,9 @@ class Replicas:
             self._tidied.discard(job)
             self._changed_jobs.discard(job)
             self._known.difference_update(replica.all_volumes)
-            await durable.in_thread(self.indexes.edit, replica.vmid, lambda index: index.without_replica(job))
+            await durable.in_thread(
+                self.indexes.edit, replica.vmid, lambda index: index.without_replica(job), NOTHING
+            )
             self.changed.notify()
 
     async def _tidy(self, replica: Replica) -> Replica:

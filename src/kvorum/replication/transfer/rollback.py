@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
@@ -19,7 +18,7 @@ import msgspec
 
 from kvorum.blocks import storage_daemon
 from kvorum.blocks.block_set import BlockSet
-from kvorum.core import clock, durable
+from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
@@ -34,7 +33,6 @@ from kvorum.interface import TaskLog
 from kvorum.keep import going_back
 from kvorum.keep.going_back import Match
 from kvorum.keep.permit import Permit, Thing
-from kvorum.keep.replicas import UNDO_S
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, PointDisk
 from kvorum.operations.rate import RateLimiter
@@ -51,9 +49,6 @@ from kvorum.storage import StorageError, Storages
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.space import Need
-
-_WANTED = ".wanted"
-"""Ends the name of a file that has the restore point to which a job's guest is going back."""
 
 
 class _Listed(msgspec.Struct, frozen=True):
@@ -78,11 +73,6 @@ class Rollback:
         A marker exists from the start of a rollback until the guest's current disks are saved as a restore
         point.
         """
-        for path in folder.glob(f"*{_WANTED}"):  # before the first run, which might displace the point
-            with contextlib.suppress(OSError, ValueError):
-                self._hold(path.name.removesuffix(_WANTED), path.read_text())
-                if abs(time.time() - path.stat().st_mtime) > UNDO_S:
-                    path.unlink()
         self.finisher = Finisher(
             "rollbacks to replicas",
             self._unlock_unchanged,
@@ -138,20 +128,6 @@ class Rollback:
             )
         return match
 
-    async def want(self, job: Job, id: str) -> None:
-        """Keep a restore point for a day, also after a crash, unless a rollback succeeds. "" ends that."""
-        self._hold(job.id, id)
-        path = self._folder / f"{job.id}{_WANTED}"
-        with contextlib.suppress(OSError):  # the rollback's marker reports a broken disk
-            await (
-                durable.in_thread(durable.write, path, id.encode())
-                if id
-                else durable.in_thread(durable.remove, path)
-            )
-
-    def _hold(self, job: str, id: str) -> None:
-        self._sender.wanted[job] = (id, clock.now() + UNDO_S)
-
     def _has_own_lock(self, config: GuestConfig) -> bool:
         """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""
         if config.lock != ROLLBACK_LOCK:
@@ -176,7 +152,7 @@ class Rollback:
                     await self._set_unsaved_marker(vmid, unsaved=True)
                     await self._manager.registry.edit(vmid, {"lock": ROLLBACK_LOCK}, who=who)
             saved = await self._restore_disks(operation, job, id, config, permit, saves, log)
-        await self.want(job, "")
+        await self._sender.wanted.read(job.id, ())
         done = f"the disks of {config.label} are rolled back to replica {id}"
         log.line(result(f"{done}; to undo that, go back to {saved}" if saved else done))
         # Replicate at once, so that a failover would use the restored disks.

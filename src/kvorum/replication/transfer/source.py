@@ -16,11 +16,12 @@ import msgspec
 
 from kvorum.blocks.block_set import BlockSet
 from kvorum.blocks.copier import own_thread
-from kvorum.core import clock, reconciler
+from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.stopwatches import Stopwatches
 from kvorum.core.task_lines import detail
 from kvorum.guests import disk_ids
 from kvorum.guests.config import Disk as GuestDisk
@@ -30,6 +31,7 @@ from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.config.references import foreign_message, volume_references
 from kvorum.guests.gate import Kind
 from kvorum.interface import Peers, TaskLog
+from kvorum.keep.replicas import UNDO_S
 from kvorum.lifecycle.disk_faults import is_short
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.point_in_time import Extent, Interrupted, PointDisk, PointInTime, PointsInTime
@@ -110,7 +112,13 @@ class Sender:
     """Sends the disks of this node's guests to the targets of their replication jobs."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, points: PointsInTime, peers: Peers, folder: Path
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        points: PointsInTime,
+        peers: Peers,
+        folder: Path,
+        wanted: Stopwatches,
     ) -> None:
         self._manager = manager
         self._storages = storages
@@ -122,8 +130,8 @@ class Sender:
         """Maps (job id, target) to the last run's epoch and restore point. A failed run leaves no entry."""
         self._numbering = Numbering(manager.store)
         self._kept: dict[str, str] = {}
-        self.wanted: dict[str, tuple[str, float]] = {}
-        """The restore point to which a guest has failed to go back, and until when runs keep it, by job."""
+        self.wanted = wanted
+        """The restore point to which a guest is going back, by job. Runs keep it for a day if that fails."""
         self._admitted: list[int] = []
         """The guest of each run that the lock of a rollback no longer stops."""
         self._run_ended = reconciler.Signal()
@@ -233,7 +241,7 @@ class Sender:
                     total = await self._transfer_in_sync(job, point, sizes, begin, base, log, in_sync)
                 text = point.config.document.render()
                 keep: dict[str, object] = {"extra": True} if extra else {}
-                keep["beside"] = keep_point or self._held(job)
+                keep["beside"] = keep_point or await self._held(job)
                 complete = self.call(
                     job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
@@ -247,10 +255,10 @@ class Sender:
         known = {key: disk_ids.of(ids, disk.file).id for key, disk in disks.items()}
         return Sent(point.at, total, point.id, extra, known)
 
-    def _held(self, job: Job) -> str:
+    async def _held(self, job: Job) -> str:
         """Returns the restore point to which the job's guest is going back, or ""."""
-        wanted, until = self.wanted.get(job.id, ("", 0.0))
-        return self._kept.get(job.id) or (wanted if clock.now() < until else "")
+        young = (id for id, age_s in (await self.wanted.read(job.id)).items() if age_s < UNDO_S)
+        return self._kept.get(job.id) or next(young, "")
 
     def _check_same_disks(self, config: GuestConfig, disks: Mapping[str, object]) -> None:
         """A run may have waited for a hot-plug. A session that follows it would lack the new disk."""

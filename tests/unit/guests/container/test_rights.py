@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from guests_world import Lines
+from permits import ANYTHING
 from tenants import MINE, Rights, Tenants
 
 from kvorum.access.rights.privileges import PRIVILEGES
@@ -211,7 +212,7 @@ async def test_a_volume_that_has_become_a_containers_since_the_check_is_not_writ
         lambda: registry.replace(before, before.edit(drive), who="a@pve"),
         lambda: registry.edit(MINE, drive, who="root@pam!token"),
         lambda: registry.create(type(before).parse(501, f"scsi1: {OWN}\n"), "a@pve"),
-        lambda: manager.gate.commit_new_disks(restore, before, before.edit(drive)),
+        lambda: manager.gate.commit_new_disks(restore, before, before.edit(drive), ANYTHING),
     ):
         with pytest.raises(PermissionDenied, match="belongs to CT 500"):
             await write()
