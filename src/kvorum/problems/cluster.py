@@ -18,7 +18,7 @@ from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, T
 from kvorum.ha.status.reports import ENABLE
 from kvorum.notifications.cluster_state import FULL_USAGE
 from kvorum.problems import report
-from kvorum.storage.statistics import StorageRecord
+from kvorum.storage.statistics import StorageRecord, unshared
 from kvorum.store import Membership
 from kvorum.store.absences import Absence, Kind, moment
 
@@ -130,6 +130,17 @@ STORAGE_FULL = ProblemType(
     traits=Trait.RISKS_DATA,
     manual="storage.md",
     note="From 90 %.",
+)
+STORAGE_NOT_SHARED = ProblemType(
+    "storage-not-shared",
+    Severity.ERROR,
+    values="storage nodes",
+    message="Storage '{storage}' is called shared, but {nodes} see different files in it.",
+    remedy="Mount the same file system there on all nodes, or run 'pvesm set {storage} --shared 0'.",
+    page_remedy="Mount the same file system there on all nodes, or clear the storage's option Shared.",
+    view=View(storage=True, datacenter="storage"),
+    traits=Trait.RISKS_DATA,
+    manual="storage.md",
 )
 LINK_DOWN = ProblemType(
     "link-down",
@@ -292,6 +303,13 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[En
         percent = max(by_node.values())
         problem = STORAGE_FULL.at(Object.storage(storage), storage=storage, percent=percent)
         yield Entry(problem, tuple(sorted(by_node)))
+
+
+def unshared_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[Entry]:
+    """Yields the storages that are called shared, although the nodes have folders of their own."""
+    for storage, nodes in unshared(records).items():
+        problem = STORAGE_NOT_SHARED.at(Object.storage(storage), storage=storage, nodes=", ".join(nodes))
+        yield Entry(problem, nodes)
 
 
 def faulty_links(reports: Mapping[str, watch.Report]) -> Iterator[Entry]:

@@ -85,7 +85,9 @@ def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     yield from cluster.versions_differ(versions)
     yield from cluster.faulty_links(measured)
     yield from cluster.wrong_clocks(measured)
-    yield from cluster.full_storages({n: rows for n, rows in read_records(store).items() if n in online})
+    storages = {node: rows for node, rows in read_records(store).items() if node in online}
+    yield from cluster.full_storages(storages)
+    yield from cluster.unshared_storages(storages)
 
 
 def _storages(store: Store) -> tuple[StorageEntry, ...]:

@@ -180,6 +180,8 @@ class Silence(StrEnum):
     """The storage is disabled, takes no backups, or does not exist."""
     UNLISTED = "unlisted"
     """The storage is being listed."""
+    UNSHARED = "unshared"
+    """The storage is called shared, but the nodes see different files."""
 
 
 class Nodes(NamedTuple):
@@ -189,6 +191,8 @@ class Nodes(NamedTuple):
     online: Collection[str]
     answering: Mapping[tuple[str, str], bool]
     """Whether a storage has answered its latest probe, by storage and node. A new storage has had none."""
+    unshared: Mapping[str, tuple[str, ...]] = {}
+    """The nodes that see different files in a storage that is called shared, by that storage."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +204,7 @@ class Stock:
     shared: frozenset[str]
     by_guest: Mapping[tuple[int, int], Sequence[tuple[Place, Entry]]]
     beside: Mapping[Place, Collection[str]] = field(default_factory=dict)
+    unshared: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -218,9 +223,8 @@ class Stock:
                 listed_at[place], beside[place] = found.at, found.beside
                 for entry in found.entries or ():
                     by_guest.setdefault((entry.vmid, entry.owner), []).append((place, entry))
-        return cls(
-            listed_at, silent, frozenset(each.id for each in storages if each.shared), by_guest, beside
-        )
+        shared = frozenset(each.id for each in storages if each.shared)
+        return cls(listed_at, silent, shared, by_guest, beside, nodes.unshared)
 
     def backups(self, vmid: int, token: str) -> Sequence[tuple[Place, Entry]]:
         """Returns the backups of the guest with the identity ``token``."""
@@ -247,6 +251,8 @@ def _places(storage: StorageEntry, nodes: Sequence[str]) -> Iterator[tuple[Place
 def _newest(
     place: Place, holders: Sequence[str], lists: Mapping[str, Mapping[str, BackupList]], nodes: Nodes
 ) -> BackupList | Silence:
+    if place.storage in nodes.unshared:  # one node's list says nothing about the others' folders
+        return Silence.UNSHARED
     if not (online := [node for node in holders if node in nodes.online]):
         return Silence.OFFLINE if place.node else Silence.UNREACHABLE
     answers = {node: nodes.answering.get((place.storage, node)) for node in online}

@@ -123,9 +123,10 @@ class Code(StrEnum):
         "backup-unknown",
         "backup",
         Level.UNKNOWN,
-        "can't be checked[ on {storage}][ of {node}] ({cause})",
-        page="unknown[ on {storage}][ ({node})]: {cause}",
-        meaning="A job's storage, or the storage of the last backup, can't be listed.",
+        "can't be checked[ on {storage}][ of {node}] ({cause})[: {names} see different files]",
+        page="unknown[ on {storage}][ ({node})]: {cause}[ ({names})]",
+        meaning="A job's storage, or the storage of the last backup, can't be listed. With the cause "
+        "`unshared`, the storage is called shared, but the nodes in `names` see different files.",
     )
     BACKUP_BESIDE_DISK = _Declared(
         "backup-beside-disk",
@@ -422,6 +423,7 @@ CAUSES = {
     "sleep": "sleeps",
     "unreachable": "the storage does not answer",
     "unusable": "the storage is disabled or gone",
+    "unshared": "the nodes see different files",
     "unlisted": "being checked",
     "unreadable": "the backup can't be read",
     "damaged": "damaged",

@@ -37,11 +37,18 @@ class Layout(NamedTuple):
     backed_up: tuple[str, ...] = ()
     """The keys of the disks or mount points that the next backup will hold."""
     devices: tuple[Attached, ...] = ()
+    excluded: tuple[tuple[str, str], ...] = ()
+    """The key and the setting of each volume that is left out of backups or replicas."""
 
 
 def layout_of(config: GuestConfig) -> Layout:
     """Returns the layout of a VM or a container."""
-    layout = Layout(config.type, config.name, config.template)
+    excluded = tuple(
+        (key, config.text(key))
+        for key, disk in config.disks.items()
+        if disk.volume is not None and not (disk.flag("backup", True) and disk.flag("replicate", True))
+    )
+    layout = Layout(config.type, config.name, config.template, excluded=excluded)
     return _of_container(layout, config) if isinstance(config, ContainerConfig) else _of_vm(layout, config)
 
 

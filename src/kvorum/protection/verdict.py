@@ -351,7 +351,8 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
     """Returns a finding if a place that should have the guest's backups can't be looked at."""
 
     def unknown(place: Place, cause: str) -> Statement:
-        return Statement(Code.BACKUP_UNKNOWN, Level.UNKNOWN, None, place.storage, place.node or None, cause)
+        found = Statement(Code.BACKUP_UNKNOWN, Level.UNKNOWN, None, place.storage, place.node or None, cause)
+        return structs.replace(found, names=stock.unshared.get(place.storage))
 
     record, jobs = facts.record, [job for job in facts.jobs if job.runs_here]
     if not newest and not record.last_success:

@@ -180,6 +180,7 @@ class Verdicts:
             sorted({store.node, *membership.nodes}),
             {store.node, *membership.online},
             {(each.storage, node): each.available for node in records for each in records[node]},
+            statistics.unshared(records),
         )
         storages = self._storages.of(store.read("storage.cfg"))
         return self._stock.of((backup_lists.published(store), storages, nodes))

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from kvorum.protection.codes import CAUSES, Code
+from kvorum.protection.remedies import remedies
 
 _PARTS = (("backup", "Backup"), ("test", "Test"), ("replica", "Replica"), ("ha", "HA"))
 _FEW = 10
@@ -36,26 +37,25 @@ HA_CAUSES = {
 
 
 def brief(rows: list[dict[str, Any]]) -> str:
-    """Returns a line for each of a few protected guests, what the others lack, and the total."""
+    """Returns a line for each of a few protected guests, the others' faults and remedies, and the total."""
     rows = [row for row in rows if not row.get("template") or row["level"] == "broken"] or rows
     fine = [row for row in rows if row["level"] == "fine"]
     lines = [f"{_label(row)}: {', '.join(_safeguards(row))}" for row in fine if len(fine) <= _FEW]
-    by_faults: dict[tuple[str, str], list[str]] = {}
+    by_faults: dict[tuple[str, str], list[dict[str, Any]]] = {}
     for row in sorted(rows, key=lambda row: row["level"] == "broken"):  # the worst stay on the screen
         if row["level"] != "fine":
-            by_faults.setdefault((row["level"], _faults(row)), []).append(_label(row))
-    lines += [f"{', '.join(labels)}: {level}{faults}" for (level, faults), labels in by_faults.items()]
+            by_faults.setdefault((row["level"], _faults(row)), []).append(row)
+    for (level, faults), alike in by_faults.items():
+        lines.append(f"{', '.join(map(_label, alike))}: {level}{faults}")
+        lines += [f"  Run {remedy}." for remedy in remedies(alike)]
     total = f"{len(fine)} of {len(rows)} protected."
-    codes = {each["code"]: row["vmid"] for row in reversed(rows) for each in (*row["backup"], *row["ha"])}
+    codes = {each["code"] for row in rows for each in row["backup"]}
     if len(fine) == len(rows):
         if "backup-in-cluster" in codes:
             lines.append(f"Note: {Code.BACKUP_IN_CLUSTER.declared.words}.")
         total += " All is well."
     elif any(row["level"] == "broken" for row in rows):
         total += " 'pvenode problems' says what to do."
-    elif code := next((each for each in ("backup-none", "backup-no-job", "ha-none") if each in codes), ""):
-        vmid, need = codes[code], code.partition("-")[0]
-        total += f" Run 'pvecm protect {vmid}', or 'pvecm needs {vmid} --{need} 0' to do without."
     return "\n".join([*lines, total, ""])
 
 

@@ -117,6 +117,8 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
     avail: int
     max_reserve: int = 4 << 30
     """The most that copies must leave free. It is 0 if a full storage pauses no guest."""
+    folder: str = ""
+    """Identifies the folder of a storage that is called shared, but lies on a node's own file system."""
 
     @classmethod
     def of(cls, directory: Path | int) -> StorageStatus:

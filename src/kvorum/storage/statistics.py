@@ -8,7 +8,7 @@ so a dead storage is reported as unavailable and does not delay the others.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -32,6 +32,8 @@ class StorageRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the storage answered the latest probe."""
     disk: int = 0
     maxdisk: int = 0
+    folder: str = ""
+    """See ``StorageStatus.folder``."""
 
 
 async def collect(storages: Storages, node: str) -> list[StorageRecord]:
@@ -61,6 +63,15 @@ def read_records(store: Store, only_node: str = "") -> Mapping[str, list[Storage
     return result
 
 
+def unshared(records: Mapping[str, Sequence[StorageRecord]]) -> dict[str, tuple[str, ...]]:
+    """Returns the storages that are called shared, each with the nodes that see different files in it."""
+    folders: dict[str, dict[str, str]] = {}
+    for node, own in records.items():
+        for record in (each for each in own if each.shared and each.folder):
+            folders.setdefault(record.storage, {})[node] = record.folder
+    return {name: tuple(sorted(seen)) for name, seen in folders.items() if len({*seen.values()}) > 1}
+
+
 def _record(state: StorageState) -> StorageRecord:
     entry, space = state.entry, state.status
     return StorageRecord(
@@ -71,4 +82,5 @@ def _record(state: StorageState) -> StorageRecord:
         available=space is not None and not state.error,
         disk=space.used if space else 0,
         maxdisk=space.total if space else 0,
+        folder=space.folder if space else "",
     )

@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import re
 from typing import Any
 
 import plain_containers
 import pytest
 from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from small_storage import Target
-from three_nodes import TaskFailed, ThreeNodes, until
+from three_nodes import DEADLINE_S, NAMES, TaskFailed, ThreeNodes, until
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import protect as printer
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.guests.status.statistics import read_records
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.services import ServiceControl
+from kvorum.protection.wording import brief
 from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.storage import statistics
 from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/cluster/protect"
@@ -275,9 +280,8 @@ async def test_a_job_that_cant_reach_its_storage_does_not_count_as_done(three_no
     await nodes.create(100, "n1", scsi0="local:0.01")
     await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "shared", "schedule": "02:00"})
     await nodes.call("PUT", "/storage/shared", {"nodes": "n2,n3"})
-    task = await nodes.run("POST", PATH, request)
-    assert task.status.startswith("WARNINGS"), task.log
-    assert "no backup: its job writes to storage 'shared', which takes no backups on node 'n1'" in task.log
+    task = await nodes.wait(await nodes.call("POST", PATH, request))
+    assert "no backup: its job writes to storage 'shared', which takes no backups on node 'n1'" in task.status
     await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "local", "schedule": "02:00"})
     assert await steps(nodes, 100, replica=0, ha=0) == ["back-up"]
 
@@ -319,6 +323,84 @@ async def test_a_node_that_is_off_is_named(three_nodes: ThreeNodes) -> None:
     nodes = three_nodes
     await nodes.create(101, "n3", scsi0="local:0.01")
     await nodes["n3"].kill()
-    task = await nodes.run("POST", PATH, {"vms": "101"})
-    assert task.status.startswith("WARNINGS") and await nodes.call("GET", "/cluster/replication") == []
+    task = await nodes.wait(await nodes.call("POST", PATH, {"vms": "101"}))
+    assert not task.succeeded and await nodes.call("GET", "/cluster/replication") == []
     assert "VM 101: no backup: node 'n3' does not answer" in task.log
+
+
+async def test_a_part_that_was_asked_for_and_is_not_possible_fails_the_task_after_the_others(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100, scsi0="local:0.001,replicate=0")
+    with pytest.raises(TaskFailed, match="VM 100: no replica: replication leaves out"):
+        await three_nodes.run("POST", PATH, {"vms": 100, "replica": 1})
+    assert len(await backups(three_nodes)) == 1
+    assert (await three_nodes.run("POST", PATH, {"vms": 100})).status.startswith("WARNINGS")
+
+
+async def findings(nodes: ThreeNodes, vmid: int, code: str) -> dict[str, Any]:
+    """Waits until a guest's backup has a finding, and returns the guest's verdict."""
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            (row,) = await nodes.call("GET", "/kvorum/cluster/protection", {"vmid": vmid})
+            if any(each["code"] == code for each in row["backup"]):
+                return row
+            await asyncio.sleep(0.05)
+
+
+async def test_a_missing_copy_and_a_missing_disk_are_backed_up(three_nodes: ThreeNodes) -> None:
+    nodes, only_backups = (
+        three_nodes,
+        {"vms": 100, "replica": 0, "ha": 0, "storage": "local", "incremental": 0},
+    )
+    await nodes.create(100, scsi0="local:0.001")
+    await nodes.run("POST", PATH, only_backups)
+    for file in nodes["n2"].paths.state.glob("vz/dump/vzdump-*"):  # as on a node that was replaced
+        file.unlink()
+    await nodes["n2"].restart_daemon()
+    assert "  Run 'pvecm backup-job run backup-" in brief([await findings(nodes, 100, "backup-copy-missing")])
+    assert "1 of 1" not in (task := await nodes.run("POST", PATH, only_backups)).log, "it lacks HA"
+    assert "no recent backup" not in task.log and await backups(nodes, "local", "n2")
+
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi1": "local:0.001,backup=0"})
+    (command,) = re.findall(
+        "Run 'qm set 100 --scsi1 (.*)'", brief([await findings(nodes, 100, "backup-leaves-out")])
+    )
+    await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi1": command})
+    await findings(nodes, 100, "backup-lacks")
+    task = await nodes.run("POST", PATH, only_backups)
+    assert "back up on n1 and n2" in task.log and "Backup " not in task.log, task.log
+
+
+@needs_mounts
+async def test_a_container_is_restarted_once_if_its_replication_needs_that(cluster: ThreeNodes) -> None:  # noqa: F811
+    await cluster.add_lvm()
+    await cluster.call("PUT", "/storage/thin", {"content": "images,rootdir"})
+    await plain_containers.create(cluster, storage="thin")
+    await cluster.run("POST", "/nodes/n1/lxc/200/status/start")
+    await until(
+        lambda: any(each.status == "running" for each in read_records(cluster["n1"].store).get("n1", ()))
+    )
+    only_replicas = {"ha": 0, "backup": 0}
+    assert await steps(cluster, 200, restart=0, **only_replicas) == ["add-job", "replicate"]
+    assert await steps(cluster, 200, **only_replicas) == ["add-job", "restart", "replicate"]
+    task = await cluster.run("POST", PATH, {"vms": 200, **only_replicas})
+    assert task.status == "OK" and plain_containers.mounted(cluster, "n1")["rootfs"].served, task.log
+    assert has_replica(cluster, 200) and await steps(cluster, 200, **only_replicas) == []
+
+
+async def test_a_folder_that_is_only_called_shared_is_named_and_not_chosen(three_nodes: ThreeNodes) -> None:
+    nodes, only_backups = three_nodes, {"vms": 100, "replica": 0, "ha": 0}
+    await nodes.create(100, scsi0="local:0.001")
+    entry = f"\ndir: apart\n\tpath {nodes.root}/NODE/apart\n\tcontent backup\n\tshared 1\n"
+    await nodes.store.write("storage.cfg", nodes.store.read("storage.cfg").text + entry)
+    await until(lambda: statistics.unshared(statistics.read_records(nodes["n1"].store)) == {"apart": NAMES})
+    (guest,) = (await nodes.call("GET", PATH, only_backups))["guests"]
+    assert {*guest["storages"]} == {"local", "shared"}
+    with pytest.raises(TaskFailed, match="called shared, but n1, n2, n3 see different files"):
+        await nodes.run("POST", PATH, {"storage": "apart", **only_backups})
+    await nodes.call("POST", "/cluster/backup", {"vmid": 100, "storage": "apart", "schedule": "02:00"})
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "apart"})
+    assert "n1, n2, n3 see different files" in brief([await findings(nodes, 100, "backup-unknown")])
+    problems = await nodes.call("GET", "/cluster/problems")
+    assert [each["code"] for each in problems].count("storage-not-shared") == 1

@@ -303,6 +303,8 @@ def test_a_terminal_gets_each_fault_once_and_all_is_well_only_if_it_is() -> None
         "VM 101, VM 102: gap",
         "  Backup   none",
         "  HA       not under HA",
+        "  Run 'pvecm protect 101 102', or 'pvecm needs VMID --backup 0' to do without.",
+        "  Run 'pvecm protect 101 102', or 'pvecm needs VMID --ha 0' to do without.",
         "VM 100: broken",
         "  Backup   from 2026-03-14 02:00 on nas, but its restore test failed",
         "0 of 3 protected. 'pvenode problems' says what to do.",

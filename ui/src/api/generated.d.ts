@@ -1906,13 +1906,14 @@ export interface Answers {
         replica: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot" | "restart";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
+            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -1943,13 +1944,14 @@ export interface Answers {
         ha: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot" | "restart";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
+            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -1980,13 +1982,14 @@ export interface Answers {
         backup: {
           state: "done" | "needless" | "chosen" | "offered" | "blocked" | "broken";
           steps: Array<{
-            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot";
+            kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot" | "restart";
             text: string;
             nodes: Array<string>;
             job?: string;
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
+            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -2017,13 +2020,14 @@ export interface Answers {
         targets: Array<string>;
         storages: Array<string>;
         onboot?: {
-          kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot";
+          kind: "add-job" | "enable-job" | "replicate" | "eject" | "enable-ha" | "manage" | "keep" | "schedule" | "back-up" | "test" | "add-storage" | "onboot" | "restart";
           text: string;
           nodes: Array<string>;
           job?: string;
           settings: { [key: string]: string };
           volumes: Array<string>;
           holders: Array<string>;
+          precedes_restart: 0 | 1;
         };
       }>;
       space: Array<{
@@ -2098,6 +2102,7 @@ export interface Answers {
         job?: string;
       }>;
       template?: 0 | 1;
+      excluded?: { [key: string]: string };
     }>;
   };
   "PUT /kvorum/cluster/protection": { data: null };

@@ -239,6 +239,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Dateisystem {path} von Knoten {node} ist zu {percent} % voll. Es sind noch {free} MiB frei.|Schaffen Sie Platz, oder vergrößern Sie es. 'du -xh {path}' zeigt die Größe der Verzeichnisse. Mit voller Festplatte kann ein Knoten seine Konfiguration nicht ändern.",
     "file-system-inodes":
       "Das Dateisystem {path} von Knoten {node} hat {percent} % seiner Inodes belegt.|Löschen Sie unnötige Dateien. 'du -x --inodes {path}' zeigt, wie viele in jedem Verzeichnis liegen. Ohne freie Inodes lässt sich keine Datei anlegen.",
+    "storage-not-shared":
+      "Storage {storage} gilt als gemeinsam, aber {nodes} sehen darin verschiedene Dateien.|Hängen Sie dort auf allen Knoten dasselbe Dateisystem ein, oder schalten Sie beim Storage „Gemeinsam“ aus.",
     "storage-full":
       "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Replikate oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
     "container-volume-full":

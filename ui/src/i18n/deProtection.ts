@@ -25,6 +25,9 @@ export const deProtection: ProtectionText = {
       backup: "Ein Job sichert die VM.",
     },
     needless: "Die VM braucht kein Replikat, weil sie keine lokalen Disks hat.",
+    restart: "Laufende Container neu starten, die das brauchen",
+    restartText: (names) =>
+      `${names}: Bis zum nächsten Start vergleicht sonst jeder Replikationslauf alle Volumes.`,
     waived: "Als nicht nötig markiert.",
     onboot: (names) => `Mit dem Knoten startet künftig: ${names}.`,
     obstacles: {
@@ -143,6 +146,8 @@ export const deProtection: ProtectionText = {
           return "VM in HA aufnehmen";
         case "onboot":
           return "Mit dem Knoten starten lassen";
+        case "restart":
+          return "Container neu starten";
         case "keep":
           return "Vorhandene Sicherungen dauerhaft behalten";
         case "add-storage":

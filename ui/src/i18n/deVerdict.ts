@@ -23,8 +23,8 @@ export const deVerdict: VerdictText = {
     "backup-overdue": ({ age, storage }) =>
       `überfällig${storage && ` auf ${storage}`}${age && `, zuletzt vor ${age}`}`,
     "backup-failed": ({ age, storage }) => `vor ${age}${storage && ` auf ${storage}`} fehlgeschlagen`,
-    "backup-unknown": ({ storage, node, cause }) =>
-      `unbekannt${storage && ` auf ${storage}`}${node && ` (${node})`}: ${cause}`,
+    "backup-unknown": ({ storage, node, cause, names }) =>
+      `unbekannt${storage && ` auf ${storage}`}${node && ` (${node})`}: ${cause}${names && ` (${names})`}`,
     "backup-beside-disk": ({ cause }) =>
       `auf demselben ${cause ? "Datenträger" : "Storage"} wie die Festplatten`,
     "backup-second-offline": ({ storage, node }) =>
@@ -80,6 +80,7 @@ export const deVerdict: VerdictText = {
     sleep: "schläft",
     unreachable: "der Storage antwortet nicht",
     unusable: "der Storage ist deaktiviert oder fehlt",
+    unshared: "die Knoten sehen verschiedene Dateien",
     unlisted: "wird gerade geprüft",
     unreadable: "die Sicherung ist nicht lesbar",
     damaged: "beschädigt",

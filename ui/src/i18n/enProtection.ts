@@ -21,6 +21,9 @@ export const enProtection = {
       backup: "A job backs the VM up.",
     },
     needless: "The VM needs no replica, because it has no local disks.",
+    restart: "Restart running containers that need it",
+    restartText: (names: string) =>
+      `${names}: until the next start, each replication run would compare all volumes.`,
     waived: "Marked as not needed.",
     onboot: (names: string) => `From now on, ${names} will start with the node.`,
     obstacles: {
@@ -138,6 +141,8 @@ export const enProtection = {
           return "Put the VM under HA";
         case "onboot":
           return "Let it start with its node";
+        case "restart":
+          return "Restart the container";
         case "keep":
           return "Keep the existing backups for good";
         case "add-storage":

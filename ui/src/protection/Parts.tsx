@@ -52,6 +52,22 @@ export function Onboot({ guests, plan }: Pick<Props, "guests" | "plan">) {
   return getting.length > 0 && <p>{p.onboot(namesOf(getting, guests))}</p>;
 }
 
+/** Names the containers that the task restarts, and lets the user prevent that. */
+export function Restart({ guests, plan, choices, onChange }: Omit<Props, "haFields" | "onLeave">) {
+  const { protect: p } = useProtectionText();
+  const restarted = getting(plan, "replica", "restart").map(({ guest }) => guest);
+  if (restarted.length === 0 && choices.restart !== 0) return null;
+  return (
+    <CheckField
+      id="restart"
+      label={p.restart}
+      description={restarted.length > 0 ? p.restartText(namesOf(restarted, guests)) : undefined}
+      checked={choices.restart !== 0}
+      onChange={(on) => onChange({ ...choices, restart: on ? undefined : 0 })}
+    />
+  );
+}
+
 /** Returns a function that adds the figures of what does not fit to a sentence. */
 function useFigures() {
   const { t, language } = useLanguage();

@@ -19,7 +19,7 @@ import { Loading } from "../shell/Loading";
 import { useTaskFocus } from "../tasks/focus";
 import { endState, readUpid, taskState } from "../tasks/model";
 import { isVm, labelOf, type Guest } from "../tree/model";
-import { Onboot, Parts } from "./Parts";
+import { Onboot, Parts, Restart } from "./Parts";
 import { isChosen, PARTS } from "./plan";
 import { Progress } from "./Progress";
 import "./protection.css";
@@ -122,6 +122,7 @@ function Form({ guests, title, choices, setback, onChange, onStart, onClose }: F
         haFields={asksTiming && <TimingField value={timing} onChange={setTiming} />}
         onLeave={onClose}
       />
+      <Restart {...{ guests, plan, choices, onChange }} />
       <Onboot guests={guests} plan={plan} />
       {guests.length === 1 && guests[0] && <Gaps guest={guests[0]} />}
     </Dialog>

@@ -88,6 +88,13 @@ class ProtectParameters(Parameters):
             "newest. Default: hourly ones for a day if they fit, and fewer of a large qcow2 disk."
         ),
     )
+    restart: Boolean = Field(
+        True,
+        description=(
+            "Restart a running container if its replication needs that. Otherwise, each run compares all of "
+            "its volumes until its next start."
+        ),
+    )
     rate: float | None = Field(
         None, ge=0.001, description="The speed limit of new replication jobs, in MB/s."
     )
@@ -156,6 +163,7 @@ async def plan(ctx: Context, p: ProtectParameters) -> Plan:
 async def protect(ctx: Context, p: ProtectParameters) -> Work:
     """Give guests what they lack: a complete replica, then HA, then a backup job and a first backup.
     Each step needs the same rights as on its own. After a failure, another call does the rest.
+    The task fails if a guest can get no part at all, or not one that you have asked for.
     """
     vmids, choices = await _checked(ctx, p)
     ctx.service(GuestManager).gate.check_quorum()
@@ -214,6 +222,6 @@ async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choic
         wanted={part: value for part, value in parts.items() if value is not None},
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
         backup_schedule=p.backup_schedule, retention=p.prune_backups or "", bwlimit_kib_s=p.bwlimit,
-        tests=p.test, has_twins=p.second_copy,
+        tests=p.test, restarts=p.restart, has_twins=p.second_copy,
         prune_points=p.prune_points or "", is_incremental=p.incremental,
     )  # fmt: skip

@@ -57,6 +57,8 @@ class VerdictRow(TypedDict):
     """Empty on a single node and for a template, like ``ha``."""
     ha: list[Statement]
     template: NotRequired[bool]
+    excluded: NotRequired[dict[str, str]]
+    """The settings of the volumes that have ``backup=0`` or ``replicate=0``, by their keys."""
 
 
 class JobFault(TypedDict):
@@ -167,4 +169,6 @@ def row_of(verdict: Verdict, is_allowed: Rights) -> VerdictRow:
         row["test"] = verdict.test
     if facts.layout.is_template:
         row["template"] = True
+    if facts.layout.excluded:
+        row["excluded"] = dict(facts.layout.excluded)
     return row

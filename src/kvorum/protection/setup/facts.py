@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.core.sections import Section
@@ -67,6 +67,8 @@ class Surveyed:
     """The other nodes that have the local storage, but don't list its backups."""
     disk_bytes: Mapping[str, int] = field(default_factory=dict)
     """The data on each disk, by its volume."""
+    untracked: Collection[str] = ()
+    """The mounted volumes of containers whose changes nothing records until the next start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,5 +135,7 @@ class ClusterFacts:
     """The nodes that lack the program."""
     without_dump: frozenset[str] = frozenset()
     """The storages that lack the usual folder for backups on some node."""
+    unshared: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The storages that are called shared, each with the nodes that see different files in it."""
     has_older_nodes: bool = False
     """Whether a node still has the previous release."""

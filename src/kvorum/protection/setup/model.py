@@ -8,6 +8,7 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.protection.codes import Code
 from kvorum.protection.verdict import Statement
 from kvorum.storage.space import size_text
 
@@ -25,10 +26,12 @@ TEST_DAYS = 30
 RESTIC_SUFFIX = "-restic"
 """Makes the id of the restic storage in a directory storage from that storage's id."""
 RESTIC_FOLDER = "dump/restic"
+CLOSED_BY_BACKUP = (Code.BACKUP_COPY_MISSING, Code.BACKUP_LACKS)
+"""The gaps that a new backup closes, although the last one is recent."""
 
 StepKind = Literal[
     "add-job", "enable-job", "replicate", "eject", "enable-ha", "manage", "keep", "schedule", "back-up",
-    "test", "add-storage", "onboot",
+    "test", "add-storage", "onboot", "restart",
 ]  # fmt: skip
 ObstacleCode = Literal[
     "alone", "template", "offline", "right", "no-target", "no-snapshots", "excluded", "bound",
@@ -66,6 +69,8 @@ class Choices:
     """Whether a new job on a local storage keeps each backup on a second node too."""
     second_node: str = ""
     """That node. If it is empty, each run takes the next one."""
+    restarts: bool = True
+    """Whether a running container is restarted if its replication needs that."""
     is_settled: bool = False
     """Whether an earlier plan has made these choices, so that a lack of space changes none of them."""
 
@@ -96,6 +101,8 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """The CDs that are ejected, or the backups that are kept."""
     holders: list[str] = []
     """The two nodes that keep each backup, if the job has a second node."""
+    precedes_restart: bool = False
+    """Whether a later step restarts the container, so that this one need not ask for that."""
 
 
 class Shortage(msgspec.Struct, frozen=True, kw_only=True):

@@ -38,6 +38,7 @@ from kvorum.protection.setup.budget import (
 )
 from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage
 from kvorum.protection.setup.model import (
+    CLOSED_BY_BACKUP,
     RETENTION,
     RETENTIONS,
     TEST_DAYS,
@@ -116,10 +117,12 @@ def _guest_plan(
     active = [job for job in _active(guest) if job.target in cluster.memory]
     # A take-over disables a job that would overwrite a newer replica. So only the user enables a job.
     is_disabled = not active and any(job.disabled and not job.removing for job in guest.jobs)
-    steps = _replica_steps(guest, cluster, targets, budget, choices)
+    steps = _with_restart(_replica_steps(guest, cluster, targets, budget, choices), guest, cluster, choices)
     replica = _part("replica", steps, guest, cluster, choices, not is_disabled)
     holders = {job.target for job in active}
-    holders |= {step.settings["target"] for step in replica.steps if replica.state == "chosen"}
+    holders |= {
+        step.settings["target"] for step in replica.steps if replica.state == "chosen" and step.settings
+    }
     # Without a majority, HA recovers nothing, and its watchdog resets a node when the other one fails.
     ha = _part("ha", _ha_steps(guest, cluster, holders), guest, cluster, choices, guest.leaves_majority)
     backup = _part("backup", _backup_steps(guest, cluster, choices), guest, cluster, choices)
@@ -261,6 +264,22 @@ def _replica_steps(
     return [add, _replicate(guest, id, target)]
 
 
+def _with_restart(
+    steps: list[Step] | Obstacle, guest: GuestFacts, cluster: ClusterFacts, choices: Choices
+) -> list[Step] | Obstacle:
+    """Adds the restart without which each run would compare all of a container's volumes with the replica."""
+    volumes = {str(guest.local_disks[key].volume) for key in _copied(guest)}
+    is_needed = guest.surveyed.is_running and not volumes.isdisjoint(guest.surveyed.untracked)
+    text = "restart the container, so that replication can record its changes"
+    restart = Step(kind="restart", text=text, nodes=[guest.node])
+    if isinstance(steps, Obstacle) or not (is_needed and choices.restarts):
+        return steps
+    if _missing_right([restart], guest, cluster):  # a slow replica is better than none
+        return steps
+    before = [msgspec.structs.replace(step, precedes_restart=True) for step in steps[:-1]]
+    return [*before, restart, *steps[-1:]]
+
+
 def _replica_on(node: str, guest: GuestFacts, cluster: ClusterFacts) -> NewReplica:
     return NewReplica(node, tuple(_copied_disks(guest, cluster)))
 
@@ -375,6 +394,9 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
             return _obstacle("job-failed", "the last backup of its job '{}' has failed; run that job", job.id)
         if job is not None:  # it writes to a folder, or to a storage that the caller can't see
             return []
+        if nodes := cluster.unshared.get(choices.storage):
+            message = f"storage '{choices.storage}' is called shared, but {{}} see different files in it"
+            return _obstacle("no-storage", f"{message}; run 'pvesm set {choices.storage} --shared 0'", *nodes)
         which = f"storage '{choices.storage}' takes no" if choices.storage else "no storage takes"
         return _obstacle("no-storage", f"{which} backups on node '{guest.node}'")
     if error := guest.surveyed.error:
@@ -390,10 +412,10 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
     steps += [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
         names = ("compress", "exclude-path", *(("bwlimit",) if cluster.may("/", "Sys.Modify") else ()))
-        names += ("second-node", "second-storage")
+        names += ("second-node", "second-storage", "offsite-storage", "notes-template")
         settings |= {name: ",".join(job.values(name)) for name in names if name in job.options}
     schedule = job.options.get("schedule", "") if job else choices.backup_schedule
-    if (holders and job is None) or _lacks_backup(guest, schedule, cluster.now):
+    if (holders and job is None) or _is_incomplete(guest) or _lacks_backup(guest, schedule, cluster.now):
         # Only a job prunes. The caller has not asked to delete backups now.
         text, settings = f"back up {_place(storage.id, holders)}", {**settings, "remove": "0"}
         steps.append(Step(kind="back-up", text=text, nodes=[guest.node], settings=settings, holders=holders))
@@ -467,6 +489,12 @@ def _new_job(
         *steps,
         Step(kind="schedule", text=text, nodes=[], job=joined, settings=settings, holders=holders),
     ]
+
+
+def _is_incomplete(guest: GuestFacts) -> bool:
+    """Returns whether the newest backup lacks a disk, or one of the job's places has no recent backup."""
+    own = (None, guest.backup_job.id if guest.backup_job else None)
+    return any(each.code in CLOSED_BY_BACKUP and each.job in own for each in guest.findings.get("backup", ()))
 
 
 def _lacks_backup(guest: GuestFacts, schedule: str, now: float) -> bool:
@@ -633,6 +661,8 @@ def _rights(step: Step, guest: str) -> list[tuple[str, str]]:
             return [(guest, "VM.Replicate")]
         case "onboot":
             return [(guest, "VM.Config.Options")]
+        case "restart":
+            return [(guest, "VM.PowerMgmt")]
         case "eject":
             return [(guest, "VM.Config.CDROM")]
         case "enable-ha":

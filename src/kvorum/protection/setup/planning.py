@@ -152,7 +152,7 @@ def _with_surveys(
     unlisted = [node for node in holders if not _has_listed(surveys.get(node), name)]
     surveyed = Surveyed(
         vmid in own.running, data_bytes, own.compressed_bytes.get(str(vmid)), found.error, backups, unlisted,
-        own.disk_bytes,
+        own.disk_bytes, own.untracked,
     )  # fmt: skip
     return replace(guest, surveyed=surveyed)
 
@@ -189,6 +189,7 @@ class _Reader:
                 entry.id for entry in self._entries if self._replica_format(entry.id) == "qcow2"
             ),
             storage_ids=frozenset(entry.id for entry in self._entries),
+            unshared=statistics.unshared(self._published),
             has_older_nodes=not node_versions(store).all_have(TODAYS_FORMS),
         )  # fmt: skip
         with contextlib.suppress(KvorumError):  # HA's record is unreadable, which the verdict reports
@@ -290,7 +291,7 @@ class _Reader:
                 is_offsite=entry.id in offsite or (entry.type == "restic" and entry.flag(APPEND_ONLY)),
             )
             for entry in self._taking_backups(node)
-            if is_visible(self._ctx, entry.id)
+            if is_visible(self._ctx, entry.id) and entry.id not in self.cluster.unshared
         ]  # fmt: skip
 
     def _base_of(self, entry: StorageEntry) -> str:

@@ -24,6 +24,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.model import Step
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender
+from kvorum.replication.transfer.storages import NeedsRestart
 from kvorum.storage import Storages
 from kvorum.tasks import TaskRunner, scheduler
 from kvorum.tasks.remote import REPORT_S
@@ -49,10 +50,10 @@ class Steps:
         if step.kind not in ("enable-ha", "keep", "add-storage", "schedule"):
             manager.registry.file(vmid)  # the error says where the guest has gone
         match step.kind:
-            case "add-job":
-                return await self.call(ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job})
-            case "enable-job":
-                return await self.call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
+            case "add-job" | "enable-job":
+                return await self._set_up_job(ctx, step)
+            case "restart":
+                return await self.call(ctx, "POST", f"/nodes/{node}/lxc/{vmid}/status/reboot", {})
             case "replicate":
                 return _replicate(ctx, vmid, step.job or "")
             case "eject":
@@ -73,6 +74,14 @@ class Steps:
                 return await self._back_up(ctx, vmid, step)
             case "test":
                 return await self._test(ctx, vmid, step.settings["storage"])
+
+    async def _set_up_job(self, ctx: Context, step: Step) -> Taken:
+        if step.kind == "enable-job":
+            return await self.call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
+        settled = (NeedsRestart,) if step.precedes_restart else ()
+        return await self.call(
+            ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job}, settled
+        )
 
     async def _set_onboot(self, ctx: Context, vmid: int) -> Taken:
         config = ctx.service(GuestManager).registry.config(vmid)
@@ -122,8 +131,18 @@ class Steps:
         change = {"vmid": f"{job.options['vmid']},{vmid}", "digest": file.digest}
         return await self.call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
 
-    async def call(self, ctx: Context, verb: str, path: str, parameters: Mapping[str, object]) -> Taken:
-        """Call an API method on this node with the rights of the caller in ``ctx``."""
+    async def call(
+        self,
+        ctx: Context,
+        verb: str,
+        path: str,
+        parameters: Mapping[str, object],
+        settled: tuple[type, ...] = (),
+    ) -> Taken:
+        """Call an API method on this node with the rights of the caller in ``ctx``.
+
+        ``settled`` has the classes of the warnings to leave out.
+        """
         match, pairs = (
             self._router.match(verb, path),
             [(key, str(value)) for key, value in parameters.items()],
@@ -133,7 +152,9 @@ class Steps:
         result, warnings = await self._caller.answer(match, ctx.identity, pairs)
         said = result.get("warnings", ()) if isinstance(result, dict) else ()  # as HA's answer has them
         upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
-        return Taken(upid=upid, warnings=[str(text) for text in (*said, *warnings)])
+        return Taken(
+            upid=upid, warnings=[str(text) for text in (*said, *warnings) if not isinstance(text, settled)]
+        )
 
 
 def _replicate(ctx: Context, vmid: int, job: str) -> Taken:

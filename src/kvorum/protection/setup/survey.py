@@ -13,6 +13,7 @@ import msgspec
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.keepers import Keeper, keeper
+from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.registry import owners
@@ -67,6 +68,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
     rooms: dict[str, RoomSurvey] = {}
     """The node's local storages, and the shared ones in question."""
     has_restic: bool = False
+    untracked: list[str] = []
+    """The volumes that running containers have mounted directly."""
 
 
 async def survey(ctx: Context, vmids: Collection[int], storages: Collection[str]) -> Survey:
@@ -90,7 +93,13 @@ async def survey(ctx: Context, vmids: Collection[int], storages: Collection[str]
         compressed_bytes={str(config.vmid): _backed_up_bytes(config, compressed) for config in configs},
         rooms=rooms,
         has_restic=await asyncio.to_thread(shutil.which, "restic") is not None,
+        untracked=_untracked(ctx, own),
     )
+
+
+def _untracked(ctx: Context, vmids: Collection[int]) -> list[str]:
+    attachments = filter(None, map(ctx.service(ContainerVolumes).attachment, vmids))
+    return [str(each.volume) for one in attachments for each in one.mounted.values() if not each.served]
 
 
 def _backed_up_bytes(config: GuestConfig, disk_bytes: Mapping[str, int]) -> int:

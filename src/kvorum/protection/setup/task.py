@@ -25,7 +25,16 @@ from kvorum.protection import wording
 from kvorum.protection.codes import Code, Level
 from kvorum.protection.methods.verdicts import VerdictRow
 from kvorum.protection.setup.budget import NEWEST
-from kvorum.protection.setup.model import PARTS, RESTIC_SUFFIX, Choices, GuestPlan, Part, Plan, Step
+from kvorum.protection.setup.model import (
+    CLOSED_BY_BACKUP,
+    PARTS,
+    RESTIC_SUFFIX,
+    Choices,
+    GuestPlan,
+    Part,
+    Plan,
+    Step,
+)
 from kvorum.protection.setup.planning import NODE_PATH, nodes_without_ha, plan_for, verdicts_of
 from kvorum.protection.setup.steps import Taken
 from kvorum.protection.verdict import worst
@@ -37,6 +46,8 @@ HA_REPORT_S = 60.0
 VERDICT_S = 15.0
 """How long the nodes may take to publish what the task has done."""
 _COPIES = ("replicate", "back-up", "test")
+_EXPECTED = ("alone", "template")
+"""The obstacles that are no fault, unless the caller has asked for the part."""
 _NAMES: Mapping[Part, str] = {"replica": "replica", "ha": "HA", "backup": "backup"}
 
 
@@ -48,6 +59,29 @@ def check(plan: Plan, choices: Choices) -> None:
             obstacle = guest.part(part).obstacle
             if obstacle is not None and obstacle.code == "right" and choices.wanted.get(part, is_idle):
                 raise PermissionDenied(obstacle.message)
+
+
+def _unmet(guest: GuestPlan, choices: Choices) -> str:
+    """Returns why a guest gets no part at all, or not one that the caller has asked for. Else ""."""
+    parts = {name: guest.part(name) for name in PARTS if choices.wanted.get(name, True)}
+    lacking = {name: part for name, part in parts.items() if part.state in ("blocked", "broken", "offered")}
+    is_waived = all(part.obstacle and part.obstacle.code in _EXPECTED for part in lacking.values())
+    if is_waived or any(part.state in ("done", "chosen") for part in parts.values()):
+        lacking = {name: part for name, part in lacking.items() if name in choices.wanted}
+    if guest.steps():  # they may mend a part that is broken
+        lacking = {name: part for name, part in lacking.items() if part.state != "broken"}
+    return "; ".join(_why_not(guest, name) for name in lacking)
+
+
+def _why_not(guest: GuestPlan, name: Part) -> str:
+    """Says why a part is blocked, broken or only offered."""
+    part, start = guest.part(name), f"no {_NAMES[name]}"
+    if part.obstacle is not None:
+        return f"{start}: {part.obstacle.message}"
+    if part.state == "broken":
+        return f"{start} that works now; 'pvecm protection {guest.vmid}' says why"
+    reason = part.warnings[0].message if name == "ha" else "its replication job is disabled"
+    return f"{start}: {reason}; '--{name} 1' sets it up anyway"
 
 
 def _settings(guest: GuestPlan) -> dict[str, str]:
@@ -87,12 +121,20 @@ class Protecting:
                     "the job also saves the cluster's settings; keep their key elsewhere (pvecm settings key)"
                 )
             await self._log_verdict(log)
+            self._require_parts()
             return
         (label, first), *others = self._failures.items()
         again = "the earlier steps stay done, and another run does the rest"
         if others:
             raise KvorumError(f"{', '.join(self._failures)} failed, as the log says; {again}")
         raise KvorumError(f"{label}: {first}; {again}").with_cause(first.cause)
+
+    def _require_parts(self) -> None:
+        unmet = {guest.label: why for guest in self._plan.guests if (why := _unmet(guest, self._choices))}
+        if len(unmet) > 1:
+            raise KvorumError(f"{', '.join(unmet)} could not be protected, as the log says")
+        for label, why in unmet.items():
+            raise KvorumError(f"{label}: {why}")
 
     async def _log_verdict(self, log: TaskLog) -> None:
         steps = {guest.vmid: guest.steps() for guest in self._plan.guests}
@@ -117,6 +159,7 @@ class Protecting:
             case "back-up":
                 state = row["backup"][0]
                 is_listed = state.code is Code.BACKUP_OK and len(state.places or ()) >= len(step.holders)
+                is_listed &= not any(each.code in CLOSED_BY_BACKUP for each in row["backup"])
                 return is_listed or state.code is Code.BACKUP_TEST_FAILED
             case "test":
                 return "test" in row and row["test"].code is not Code.TEST_NONE
@@ -127,19 +170,15 @@ class Protecting:
         wanted, cautions = self._choices.wanted, Counter[str]()
         for guest in self._plan.guests:
             for name in (name for name in PARTS if wanted.get(name, True)):
-                part, start = guest.part(name), f"{guest.label}: no {_NAMES[name]}"
-                if part.obstacle is not None:
-                    is_expected = part.obstacle.code in ("alone", "template") and name not in wanted
-                    (log.line if is_expected else log.warn)(f"{start}: {part.obstacle.message}")
-                elif part.state == "offered":
-                    reason = part.warnings[0].message if name == "ha" else "its replication job is disabled"
-                    log.warn(f"{start}: {reason}; '--{name} 1' sets it up anyway")
-                elif part.state == "broken" and not guest.steps():  # a step of another part may mend it
-                    log.warn(f"{start} that works now; 'pvecm protection {guest.vmid}' says why")
+                part = guest.part(name)
+                is_expected = part.obstacle and part.obstacle.code in _EXPECTED and name not in wanted
+                # A step of another part may mend one that is broken.
+                if part.state in ("blocked", "offered") or (part.state == "broken" and not guest.steps()):
+                    (log.line if is_expected else log.warn)(f"{guest.label}: {_why_not(guest, name)}")
                 for each in part.warnings if part.state == "chosen" else ():
                     is_own = name == "replica" or each.shortage  # these differ from guest to guest
                     cautions[f"{guest.label}: {each.message}" if is_own else each.message] += 1
-            if not guest.steps():
+            if not (guest.steps() or _unmet(guest, self._choices)):
                 log.line(f"{guest.label}: nothing to do")
         for message in cautions:
             log.line(f"note: {message}")
@@ -186,7 +225,7 @@ class Protecting:
             target=settings.get("target", ""), prune_points=settings.get("prune-points", NEWEST),
             storage=storage.removesuffix(RESTIC_SUFFIX) if adds else storage, is_incremental=adds,
             retention=settings.get("prune-backups", ""), second_node="" if second == AUTO else second,
-            tests="test" in kinds or "restore-test" in settings,
+            tests="test" in kinds or "restore-test" in settings, restarts="restart" in kinds,
         )  # fmt: skip
         plan = await plan_for(self._ctx, [guest.vmid], choices)
         check(plan, choices)

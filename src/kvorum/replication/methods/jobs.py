@@ -59,6 +59,7 @@ from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync import trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
+from kvorum.replication.transfer.storages import NeedsRestart
 from kvorum.storage import Storages
 from kvorum.storage.model import SnapshotBy
 from kvorum.store import Edit, Store, absences, edit_files
@@ -195,7 +196,7 @@ def _restart_warnings(ctx: Context, vmid: int, node: str, volumes: Iterable[Volu
         f"CT {vmid} needs a restart for fast runs (pct reboot {vmid}). Until then, each run compares all of "
         f"{', '.join(direct)} with the replica."
     )
-    return [warning] if direct else []
+    return [NeedsRestart(warning)] if direct else []
 
 
 def _check_is_new(store: Store, p: CreateParameters) -> None:

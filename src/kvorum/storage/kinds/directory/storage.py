@@ -36,6 +36,7 @@ from kvorum.storage.disks import (
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import backing, in_use
+from kvorum.storage.host.local_folders import local_identity
 from kvorum.storage.images import (
     disk_files,
     image_locks,
@@ -397,7 +398,10 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     def status_blocking(self) -> StorageStatus:
         self._activate()
-        return StorageStatus.of(self.root)
+        status = StorageStatus.of(self.root)
+        return (
+            msgspec.structs.replace(status, folder=local_identity(self.root)) if self.entry.shared else status
+        )
 
     @property
     def images(self) -> Path:

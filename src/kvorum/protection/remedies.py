@@ -1,0 +1,83 @@
+"""Names the commands that close the gaps of a verdict. It takes the API's rows, and imports little."""
+
+from __future__ import annotations
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from kvorum.protection.codes import Code
+
+_PROTECT = "'pvecm protect {vmids}'"
+_RUN_JOB = "'pvecm backup-job run {job}'"
+_WAKE = "'pvenode wakeonlan {node}'"
+_OUTLOOK = "'ha-manager outlook' for the cause"
+_NO_BACKUP = f"{_PROTECT}, or 'pvecm needs {{vmid}} --backup 0' to do without"
+_NEW_VOLUME = {
+    "pct": "'pct set {vmid} --mpN STORAGE:GIB,mp=FOLDER', and copy the files of {key} there",
+    "qm": "'qm set {vmid} --{key} STORAGE:0,import-from=PATH' while the VM is off",
+}
+
+REMEDIES: Mapping[Code, str] = {
+    Code.BACKUP_NONE: _NO_BACKUP,
+    Code.BACKUP_NO_JOB: _NO_BACKUP,
+    Code.BACKUP_PENDING: _RUN_JOB,
+    Code.BACKUP_FAILED: _PROTECT,
+    Code.BACKUP_COPY_MISSING: _RUN_JOB,
+    Code.BACKUP_LACKS: _PROTECT,
+    Code.BACKUP_BESIDE_DISK: "'pvesh set /cluster/backup/JOB --second-storage STORAGE'",
+    Code.BACKUP_SECOND_AWAY: _WAKE,
+    Code.BACKUP_SECOND_OFFLINE: "'pvenode problems' for the cause",
+    Code.BACKUP_LEAVES_OUT: "",
+    Code.TEST_FAILED: "'pvesm test-backup VOLUME' for the newest backup",
+    Code.REPLICA_OK: "'pvesr status' for why the replica is not in sync",
+    Code.REPLICA_MISSING: _PROTECT,
+    Code.REPLICA_CATCHING_UP: "'pvesr status' for its progress",
+    Code.REPLICA_ABANDONED: "'pvecm protect {vmids} --replica 1'",
+    Code.REPLICA_LEAVES_OUT: "",
+    Code.REPLICA_AWAY: _WAKE,
+    Code.HA_NONE: f"{_PROTECT}, or 'pvecm needs {{vmid}} --ha 0' to do without",
+    Code.HA_STARTS: "'pvecm protect {vmids} --replica 1'",
+    Code.HA_MOVES: "'pvecm protect {vmids} --replica 1'",
+    Code.HA_STAYS: _OUTLOOK,
+    Code.HA_STAYS_OFF: _OUTLOOK,
+    Code.HA_BOUND: "",
+    Code.HA_DEVICE_STAYS: "'pvesh create /cluster/mapping/usb --id NAME --map MAP', or the same for pci",
+    Code.HA_NODE_OFFLINE: _WAKE,
+}
+"""The commands for each code that can be a gap. An empty text means that each disk has its own."""
+_FLAGS = {Code.BACKUP_LEAVES_OUT: "backup", Code.REPLICA_LEAVES_OUT: "replicate"}
+
+
+def remedies(rows: Sequence[Mapping[str, Any]]) -> list[str]:
+    """Returns what to run for the gaps of some guests that have the same findings, each command once."""
+    first, found = rows[0], list[str]()
+    common = {"vmids": " ".join(str(row["vmid"]) for row in rows)}
+    common["vmid"] = common["vmids"] if len(rows) == 1 else "VMID"
+    tests = [first["test"]] if "test" in first else []
+    for finding in (*first["backup"], *tests, *first["replica"], *first["ha"]):
+        if finding["level"] != "gap" or (text := REMEDIES.get(finding["code"])) is None:
+            continue
+        if not text:
+            found += (command for row in rows for command in _for_disks(row, finding))
+        elif text == _RUN_JOB and (len(rows) > 1 or "job" not in finding):  # they may have different jobs
+            found.append(_PROTECT.format_map(common))
+        else:
+            found.append(text.format_map(defaultdict(lambda: "NODE", {**finding, **common})))
+    return [
+        each
+        for each in dict.fromkeys(found)
+        if not any(other.startswith(f"{each}, or") for other in found)  # that one says it too
+    ]
+
+
+def _for_disks(row: Mapping[str, Any], finding: Mapping[str, Any]) -> Iterator[str]:
+    program, excluded = "pct" if row["type"] == "lxc" else "qm", row.get("excluded", {})
+    for key in (name.partition(" ")[0] for name in finding.get("names", ())):
+        if (flag := _FLAGS.get(finding["code"])) and key in excluded:
+            parts = (part for part in excluded[key].split(",") if not part.startswith(f"{flag}="))
+            setting = ",".join([*parts, f"{flag}=1"])
+            yield f"'{program} set {row['vmid']} --{key} {shlex.quote(setting)}'"
+        else:
+            yield _NEW_VOLUME[program].format(vmid=row["vmid"], key=key)
