@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from kvorum.core.entry_checks import Known
 from kvorum.core.sections import Problem
-from kvorum.firewall import trial
+from kvorum.firewall import joining, trial
 from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE
 from kvorum.firewall.stored import CONSENT_FILE, Target
-from kvorum.store.cluster_files import ClusterFile
+from kvorum.store.cluster_files import Carried, ClusterFile
 
 
 def _declared(template: str, level: Level) -> ClusterFile:
@@ -24,7 +25,8 @@ def _declared(template: str, level: Level) -> ClusterFile:
 
 
 FILES = (
-    _declared(CLUSTER_FILE, Level.CLUSTER),  # first, because a guest's path matches it too
+    # First, because a guest's path matches it too.
+    replace(_declared(CLUSTER_FILE, Level.CLUSTER), carried=Carried(joining.pack, joining.unpack)),
     _declared(GUEST_FILE, Level.GUEST),
     _declared(HOST_FILE, Level.HOST),
     ClusterFile(CONSENT_FILE),

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from kvorum.cluster.host import Host
+from kvorum.cluster.join import jobs_and_pools
 from kvorum.cluster.join.containers import containers, keep_containers
 from kvorum.cluster.join.storage_secrets import keep_storage_secrets, storage_secrets
 from kvorum.cluster.join.vmid_remap import Renumbering
@@ -261,6 +262,7 @@ class Joining:
         await edit_files(cluster.store, lambda edit: cluster.files.unpack(edit, self.notes), who="pvecm add")
         for vmid, new in (await keep_containers(cluster.store, self.notes)).items():
             self.log(f"container {vmid} becomes {new}, because the cluster already has a guest {vmid}")
+        await edit_files(cluster.store, lambda edit: jobs_and_pools.unpack(edit, self.notes), who="pvecm add")
         await ensure_node_files(cluster.store, cluster.paths)
 
     def _forget_withdrawals(self) -> None:
@@ -343,6 +345,7 @@ async def join(
     notes |= page_certificate(cluster.store, with_default=keeps_former)
     notes |= storage_secrets(cluster.store) | containers(cluster.store, renumbering or Renumbering())
     notes |= cluster.files.pack(cluster.store)
+    notes |= jobs_and_pools.pack(cluster.store, renumbering.vmids if renumbering else {})
     if renumbering is not None and renumbering.vmids:
         notes["renumbering"] = renumbering.text()
     async with changing(cluster):

@@ -30,6 +30,11 @@ _VOLUME = re.compile(
 )
 _VMID = re.compile(r"[1-9]\d{2,8}")
 MAX_BYTES = 1 << 20
+_CLUSTER_RULES = "firewall/cluster.fw"
+_RULES_NOTE = (
+    "the cluster has got the aliases, IP sets and security groups of this node's cluster.fw, unless it has "
+    "their names. It has got the rules and options only if it had no cluster.fw; check the firewall"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,8 +203,8 @@ def lost_storage_warnings(cluster_text: str, node_text: str, node: str) -> list[
     ]
 
 
-def lost_settings_warnings(store: Store) -> list[str]:
-    """Returns warnings that list the settings that this node loses by joining, such as its backup jobs."""
+def lost_settings_warnings(store: Store, *, keeps_guests: bool = False) -> list[str]:
+    """Returns warnings that list the settings that this node loses by joining, such as its HA resources."""
 
     def entries(path: str) -> tuple[sections.Section, ...]:
         file = store.read(path)
@@ -212,11 +217,15 @@ def lost_settings_warnings(store: Store) -> list[str]:
         "pools": sorted(read_users(store).pools),
         "networks for guests": [vnet.id for vnet in entries("sdn/vnets.cfg")],
         "port forwards": [forward.id for forward in entries("sdn/forwards.cfg")],
-        "firewall rules": [
-            p for p in ("firewall/cluster.fw", f"nodes/{store.node}/host.fw") if store.read(p)
-        ],
+        "firewall rules": [p for p in (_CLUSTER_RULES, f"nodes/{store.node}/host.fw") if store.read(p)],
     }
-    return [
+    notes = []
+    if keeps_guests and store.guests():
+        names_by_kind |= {"backup jobs": [], "snapshot jobs": [], "pools": []}
+        if _CLUSTER_RULES in names_by_kind["firewall rules"]:
+            names_by_kind["firewall rules"].remove(_CLUSTER_RULES)
+            notes.append(_RULES_NOTE)
+    return notes + [
         f"the {kind} of this node were not taken into the cluster: {', '.join(names)}; add them again if "
         "you need them"
         for kind, names in names_by_kind.items()

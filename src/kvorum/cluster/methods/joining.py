@@ -132,7 +132,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
     storage_file = ctx.store.read("storage.cfg")
     storages = storage_file.text if storage_file is not None else ""
-    lost_settings = lost_settings_warnings(ctx.store)
+    lost_settings = lost_settings_warnings(ctx.store, keeps_guests=keeps_guests)
     form = _request(links, address, p)
     renumbering = Renumbering()
     if p.renumber:
