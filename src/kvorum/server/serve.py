@@ -26,9 +26,25 @@ from kvorum.server.listen import PortTaken
 from kvorum.server.standalone import own_store
 
 
+class _Once(argparse.Action):
+    """Stores an option's value, and refuses a second one that differs."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        found: argparse.Namespace,
+        value: object,
+        option: str | None = None,
+    ) -> None:
+        if vars(found).setdefault(f"_given_{self.dest}", value) != value:
+            parser.error(f"{option} is given twice with different values; give it once")
+        setattr(found, self.dest, value)
+
+
 def parser() -> argparse.ArgumentParser:
     """Returns the parser for the command's options."""
     options = argparse.ArgumentParser(prog="kvorum serve", description=__doc__)
+    options.register("action", None, _Once)
     options.add_argument("--dir", type=Path, default=None, help="directory for all data")
     options.add_argument(
         "--port", type=_port, default=PORT, help="port of the web page (default: %(default)s)"

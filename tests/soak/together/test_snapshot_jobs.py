@@ -48,6 +48,13 @@ async def run_job(nodes: ThreeNodes, node: str = "n1") -> str:
     return (await nodes.run("POST", f"/kvorum/nodes/{node}/snapshot-jobs/auto/run")).log
 
 
+async def run_incomplete(nodes: ThreeNodes) -> str:
+    """Run the job, which must fail because it leaves a guest out. Returns the log."""
+    with pytest.raises(KvorumError, match="has taken no snapshot of") as failure:
+        await run_job(nodes)
+    return str(failure.value)
+
+
 def snapshots(nodes: ThreeNodes, vmid: int = 100) -> list[str]:
     file = nodes.store.read(nodes.store.guests()[str(vmid)])
     config = parse_config(vmid, file.text, file.path)
@@ -141,7 +148,7 @@ async def test_a_busy_guest_is_left_alone_and_gets_its_snapshot_afterwards(three
     async with door.hold(operation):
         (job := door.job(operation, give_way if kind is Kind.READ_DISKS else None)).__enter__()
     for _ in range(2):
-        assert "VM 100 is busy" in await run_job(nodes)
+        assert "VM 100 is busy" in await run_incomplete(nodes)
     assert (len(snapshots(nodes)), len(snapshots(nodes, 101)), await problems(nodes)) == (0, 1, {})
     nodes["n1"].service(SnapshotJobs)._records.of("auto", 100).due_since -= 25 * 3600
     assert await problems(nodes) == {100: "snapshot-job-waiting"}
@@ -267,7 +274,7 @@ async def test_a_container_goes_back_to_a_jobs_snapshot(cluster):
     await add_job(cluster)
     for text in ("one", "two", "three"):
         (root_of(cluster, "n1") / "file").write_text(text)
-        await run_job(cluster)
+        await run_incomplete(cluster)
     older, _ = snapshots(cluster, 200)
     await cluster.run("POST", f"/nodes/n1/lxc/200/snapshot/{older}/rollback", {"start": 1})
     assert (root_of(cluster, "n1") / "file").read_text() == "two"
@@ -292,7 +299,7 @@ async def test_guests_that_snapshots_would_harm_are_refused_or_left_out(three_no
     warnings: list[str] = []
     await nodes.answer(Identity("root@pam"), "POST", JOBS, {"id": "auto", "all": 1}, warnings=warnings)
     assert len(warnings) == 3
-    await run_job(nodes)
+    await run_incomplete(nodes)
     assert [vmid for vmid in range(100, 106) if snapshots(nodes, vmid)] == [100, 104]
     assert await problems(nodes) == {
         101: "snapshot-job-large-disks", 102: "snapshot-job-unsupported", 103: "snapshot-job-synchronous",
@@ -312,7 +319,7 @@ async def test_a_nearly_full_storage_gets_no_snapshot_but_stricter_rules_free_it
         full = StorageStatus(total=100 << 30, used=90 << 30, avail=10 << 30)
         patch.setattr(StorageStatus, "of", lambda directory: full)
         await nodes.call("PUT", JOB, {"prune-snapshots": "keep-last=1"})
-        assert "90 % full" in await run_job(nodes)
+        assert "90 % full" in await run_incomplete(nodes)
         assert (snapshots(nodes), await problems(nodes)) == (newest, {100: "snapshot-job-no-space"})
     assert await problems(nodes) == {}
 

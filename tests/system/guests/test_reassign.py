@@ -268,7 +268,8 @@ async def test_a_rescan_looks_at_all_storages_and_a_dry_run_changes_nothing(gues
     lines = list(guests.log.lines)
     assert len(lines) == 2
     await guests.store.write("nodes/n1/qemu-server/102.conf", "lock: backup\n")
-    await rescan.run([100, 101, 102], guests.log, "root@pam")
+    with pytest.raises(KvorumError, match="could not rescan VM 102"):
+        await rescan.run([100, 102, 101], guests.log, "root@pam")
     assert guests.log.lines == lines * 2
     (warning,) = guests.log.warnings
     assert warning.startswith("VM 102 is unchanged: VM is locked (backup)")

@@ -6,6 +6,7 @@ from kvorum.cli import arguments
 from kvorum.cli.arguments import parse, parse_options
 from kvorum.cli.failures import UsageFailure
 from kvorum.cli.table import MethodEntry, Parameter, Table
+from kvorum.server import serve
 
 
 def parsed(table: Table, line: str) -> dict[str, object]:
@@ -69,6 +70,13 @@ def test_two_values_for_one_setting_are_refused(line: str) -> None:
     program, *words = line.split()
     with pytest.raises(UsageFailure, match=r"given twice|sets 'enable' itself"):
         parse(*Table.load().find(program, words), {"node": "n1"})
+
+
+def test_kvorum_serve_refuses_two_ports(capsys: pytest.CaptureFixture[str]) -> None:
+    assert serve.parser().parse_args(["--port", "1", "--port", "1"]).port == 1
+    with pytest.raises(SystemExit):
+        serve.parser().parse_args(["--port", "1", "--port", "2"])
+    assert "--port is given twice" in capsys.readouterr().err
 
 
 def test_a_repeated_option_adds_to_a_list() -> None:

@@ -117,7 +117,8 @@ class SnapshotJobs(Participant):
                 await self._mark_due(job)
                 if not (vmids := self._records.due(id)):
                     log.line(f"snapshot job {id} has no guest on node '{self._store.node}'")
-                await self._run(id, vmids, log)
+                if missed := await self._run(id, vmids, log):
+                    raise GuestError(f"snapshot job {id} has taken no snapshot of {', '.join(missed)}")
 
         return Work(TASK, id, run)
 
@@ -178,7 +179,7 @@ class SnapshotJobs(Participant):
         for id in jobs:
             async with self._one_run:
                 if free := [vmid for vmid in self._records.due(id) if not self._is_busy(vmid)]:
-                    work = Work(TASK, id, partial(self._run, id, free))
+                    work = Work(TASK, id, partial(self._run_scheduled, id, free))
                     await self._tasks.wait(self._tasks.start(work, ROOT))
         return TICK_S
 
@@ -196,11 +197,16 @@ class SnapshotJobs(Participant):
 
     # One run
 
-    async def _run(self, id: str, vmids: Collection[int], log: TaskLog) -> None:
-        failed = []
+    async def _run_scheduled(self, id: str, vmids: Collection[int], log: TaskLog) -> None:
+        """A missed guest is no failure here: the job comes back to it, or a problem names it."""
+        await self._run(id, vmids, log)
+
+    async def _run(self, id: str, vmids: Collection[int], log: TaskLog) -> list[str]:
+        """Returns the guests that were busy, or could not get a snapshot. Raises ``GuestError``."""
+        failed, missed = [], list[int]()
         try:
             for vmid in vmids:
-                if not await self._serve(id, vmid, log):
+                if not await self._serve(id, vmid, missed, log):
                     failed.append(self._registry.label(vmid))
         except asyncio.CancelledError:
             for vmid in vmids:  # otherwise the next tick would undo a user's stop
@@ -211,17 +217,20 @@ class SnapshotJobs(Participant):
             await self._records.save()
         if failed:
             raise GuestError(f"snapshot job {id} has failed for {', '.join(failed)}")
+        return [self._registry.label(vmid) for vmid in missed]
 
-    async def _serve(self, id: str, vmid: int, log: TaskLog) -> bool:
+    async def _serve(self, id: str, vmid: int, missed: list[int], log: TaskLog) -> bool:
         """Do a job's work on one guest, which stays due if it is busy. Returns false after an error."""
         job, record = self._working().get(id), self._records.of(id, vmid)
         if job is None or not record.due_since or not self._registry.exists(vmid):
             return True
         try:
-            await self._take_and_prune(job, vmid, record, log)
+            if not await self._take_and_prune(job, vmid, record, log):
+                missed.append(vmid)
             record.failure = ""
         except (GuestLocked, NoQuorum) as error:
             log.line(f"{error}; the job comes back to {self._registry.label(vmid)} by itself")
+            missed += [vmid] * (not record.is_taken)
             return True
         except (KvorumError, TimeoutError) as error:
             record.failure = (str(error) or "a step took too long").rstrip(".")
@@ -229,14 +238,15 @@ class SnapshotJobs(Participant):
         record.due_since = 0.0
         return not record.failure
 
-    async def _take_and_prune(self, job: Section, vmid: int, record: GuestRecord, log: TaskLog) -> None:
+    async def _take_and_prune(self, job: Section, vmid: int, record: GuestRecord, log: TaskLog) -> bool:
+        """Returns false if the guest can't get its snapshot."""
         config = self._registry.config(vmid)
         if config.lock == SUSPENDED:
             log.line(f"{config.label} is hibernated, so it gets no snapshot")
-            return
+            return False
         if obstacle := self._obstacles.of_guest(config, job.id):
             log.warn(f"{obstacle.message} {obstacle.remedy}")
-            return
+            return False
         if not record.is_taken:
             if obstacle := obstacles.no_space(config, job.id, await self._obstacles.full_storages([config])):
                 log.warn(f"{obstacle.message} {obstacle.remedy}")
@@ -247,6 +257,7 @@ class SnapshotJobs(Participant):
             log.line(f"no snapshot expires {restore_marker.UNTIL}")
         else:
             await self._delete_expired(vmid, job.id, retention.parse_rules(job.options[RULES_KEY]), ROOT, log)
+        return obstacle is None
 
     async def _take(self, job: str, vmid: int, record: GuestRecord, log: TaskLog) -> None:
         config = await self._free_guest(vmid)

@@ -55,12 +55,13 @@ async def replicas(ctx: Context, plan: RescuePlan) -> dict[int, KeptCopy | None]
 async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
     """Move the lost guests to their replicas on this node, and start the guests here that should run.
 
-    A guest that fails causes a warning, and the others go on.
+    If a move or a start fails, the others go on, and ``KvorumError`` is raised at the end.
     """
     manager, requested = ctx.service(GuestManager), await _ha_states(ctx)
     states = {vmid: state for vmid, state in requested.items() if state != "ignored"}
     taken = {vmid: taken_from_ha.former_state(ctx.store, vmid) for vmid in requested.keys() - states.keys()}
     started = {vmid for vmid, state in (states | taken).items() if state == "started"}
+    failures: list[str] = []
     for vmid, copy in (await replicas(ctx, plan)).items():
         label, timeline = manager.label(vmid), manager.registry.timeline(vmid)
         if plan.ha_works and vmid in states:
@@ -68,17 +69,19 @@ async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
         elif copy is None or copy.node != ctx.store.node:
             log.warn(f"{label} stays off, because this node has no current replica of it; see '{timeline}'")
         else:
-            await _move_here(ctx, vmid, copy, log, will_start=vmid in started)
+            failures += await _move_here(ctx, vmid, copy, log, will_start=vmid in started)
     due = []
     for vmid in manager.registry.vmids():
         if vmid not in states:
             due += [vmid] * (vmid in started or starts_at_boot(manager, vmid))
         elif not plan.ha_works and await _take_from_ha(ctx, vmid, states[vmid], log):
             due += [vmid] * (vmid in started)
-    await start_in_order(manager, due, Origin.BULK, ctx.identity.name, log)
+    if failures := failures + await start_in_order(manager, due, Origin.BULK, ctx.identity.name, log):
+        raise KvorumError(f"the cluster is rescued, but not all guests have started: {failures[0]}")
 
 
-async def _move_here(ctx: Context, vmid: int, copy: KeptCopy, log: TaskLog, *, will_start: bool) -> None:
+async def _move_here(ctx: Context, vmid: int, copy: KeptCopy, log: TaskLog, *, will_start: bool) -> list[str]:
+    """Returns the failure, if there is one."""
     manager = ctx.service(GuestManager)
     label = manager.label(vmid)
     log.line(f"moving {label} to its replica on this node")
@@ -86,9 +89,10 @@ async def _move_here(ctx: Context, vmid: int, copy: KeptCopy, log: TaskLog, *, w
         await ctx.service(Recoveries).use(vmid, copy, confirmed=True, who=ctx.identity.name, log=log)
     except KvorumError as error:
         log.warn(f"{label} stays off: {error}")
-        return
+        return [f"{label}: {error}"]
     if not (will_start or starts_at_boot(manager, vmid)):
         log.line(f"{label} is on this node now; it stays off, because it does not start at boot")
+    return []
 
 
 async def _ha_states(ctx: Context) -> dict[int, str]:

@@ -172,7 +172,7 @@ def _obeying(ctx: Context, name: str) -> str:
     file.find(sid)
     if (resource := config.resources(file).entries.get(sid)) and resource.request is Request.IGNORED:
         raise Conflict(
-            f"HA ignores {sid}. Use qm or pct for it, or run: ha-manager set {sid} --state started"
+            f"HA ignores {sid}. Act on the guest directly, or run: ha-manager set {sid} --state started"
         )
     return sid
 

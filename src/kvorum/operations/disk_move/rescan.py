@@ -98,13 +98,17 @@ class Rescan:
         self._storages = storages
 
     async def run(self, vmids: Sequence[int], log: TaskLog, who: str, *, dry_run: bool = False) -> None:
-        """Correct the configurations of these guests. Skips those that are busy or locked."""
+        """Correct the configurations of these guests. Raises ``KvorumError`` at the end if one was busy."""
+        skipped = []
         for vmid in vmids:
             try:
                 async with self._manager.gate.hold(Operation(Kind.RESCAN, vmid, Origin.USER)):
                     await self._rescan_guest(vmid, log, who, dry_run)
             except KvorumError as error:
                 log.warn(f"{self._manager.label(vmid)} is unchanged: {error}")
+                skipped.append(self._manager.label(vmid))
+        if skipped:
+            raise KvorumError(f"could not rescan {', '.join(skipped)}; the task's log says why")
 
     async def _rescan_guest(self, vmid: int, log: TaskLog, who: str, dry_run: bool) -> None:
         config = self._manager.registry.config(vmid)

@@ -89,7 +89,7 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
 
     Wrong disk sizes are corrected. If a VM owns a volume that is missing from its configuration, the volume
     is added as an unused disk, unless it looks like a container's. A container's missing volume is
-    only named. Locked or busy guests are skipped.
+    only named. If a guest is locked or busy, the task fails after the others.
     """
     from kvorum.operations.disk_move.rescan import Rescan
 

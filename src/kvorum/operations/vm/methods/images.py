@@ -174,11 +174,14 @@ async def remove_image(ctx: Context, p: ImagePath) -> Work:
     async def run(log: TaskLog) -> None:
         if found := await launcher.downloads.remove(p.image):
             log.line(f"removed the download of '{p.image}'")
+        left_out = []
         for entry in usable:
             if error := (await storages.state(entry)).error:
-                log.warn(f"storage '{entry.id}' is left out: {error}")
+                left_out.append(f"storage '{entry.id}' may still have the image: {error}")
             elif (kind := storages.open(entry)).capabilities.clones:
                 found |= bool(await launcher.bases.remove_unused(kind, p.image, log))
+        if left_out:
+            raise KvorumError("; ".join(left_out))
         if not found:
             log.line(f"this node has nothing of the image '{p.image}'")
 
