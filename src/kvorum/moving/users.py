@@ -14,6 +14,7 @@ from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import SHADOW, TOKENS, Shadow, TokenSecrets, hashed
 from kvorum.access.files.tfa_cfg import TfaConfig, UserFactors
 from kvorum.access.files.user_cfg import Grant, UserConfig
+from kvorum.access.openings import lacks_verify, leave_unverified
 from kvorum.access.realms import is_usable_hash
 from kvorum.access.rights.roles import BUILT_IN
 from kvorum.core.errors import KvorumError
@@ -53,6 +54,8 @@ def _adopt_realms(move: Move) -> set[str]:
         elif here is None and domains_cfg.takes_effect(section) and name not in usable:
             has_default = any(realm.default for realm in present.values())
             move.append(domains_cfg.FILE, section.changed({}, ("default",) if has_default else ()))
+            if lacks_verify(section):
+                leave_unverified(move.edit, name)
             move.copy_secret(realm_secrets.FILE, name, name)
             move.plan.add(Part.ADOPTED, "realms", name)
             usable.add(name)

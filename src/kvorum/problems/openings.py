@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from kvorum.access.openings import REALM
 from kvorum.core.problems import Checks, Object, Problem, ProblemType, Severity
 from kvorum.core.reconciler import Reconciler
 from kvorum.store import Edit, Store, edit_files, openings
 from kvorum.store.openings import Kind
 
-KINDS: tuple[Kind, ...] = ()
+KINDS: tuple[Kind, ...] = (REALM,)
 """Each package adds its kinds here."""
 NAMED = 12
 """The problem names this many entries."""

@@ -15,7 +15,7 @@ from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.storage.claims import Claimant
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import node_versions
-from kvorum.upgrade import state_files
+from kvorum.upgrade import realm_verify, state_files
 from kvorum.upgrade.claims import JournalClaims, OldRecordClaims
 from kvorum.upgrade.held_store import HeldStore
 from kvorum.upgrade.steps import NODE_STEPS, STORE_STEPS, StoreStep
@@ -85,8 +85,15 @@ class Upgrade:
             every_s=TICK_S,  # a node's version is part of its status, which changes all the time
             while_=self._awaits_last_node,
         )
-        async with reconciler.running(follower):
+        realms = Reconciler(
+            "realms without 'verify'", self._follow_realms, on=[store.on_files(realm_verify.FILE)]
+        )
+        async with reconciler.running(realms), reconciler.running(follower):
             yield
+
+    async def _follow_realms(self) -> None:
+        if self.store.membership.quorate:  # not before the migration, which has the realms from the start
+            await realm_verify.follow(self._store)
 
     async def _migrate_if_quorate(self) -> None:
         if self._store.membership.quorate:

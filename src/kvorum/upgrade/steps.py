@@ -7,7 +7,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.store import Edit, Store
-from kvorum.upgrade import api_quirks, backup_heirs, backup_settings, failovers, intent_logs, state_files
+from kvorum.upgrade import (
+    api_quirks,
+    backup_heirs,
+    backup_settings,
+    failovers,
+    intent_logs,
+    realm_verify,
+    state_files,
+)
 
 NodeStep = Callable[[Store, Path], None]
 """Migrates files in this node's state folder. It blocks, and raises ``KvorumError`` or ``OSError``.
@@ -34,5 +42,6 @@ STORE_STEPS = (
     StoreStep(intent_logs.changes),  # after the failovers, because it changes the records that they store
     StoreStep(backup_heirs.changes),
     StoreStep(backup_settings.changes),
+    StoreStep(realm_verify.changes),
     StoreStep(api_quirks.changes, returns_in=(api_quirks.FILE,), after_last_node=True),
 )

@@ -25,6 +25,7 @@ from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.cluster.keys import certificates
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
+from kvorum.store import Edit
 
 
 @pytest.fixture(scope="module")
@@ -96,6 +97,13 @@ async def test_a_server_with_an_untrusted_certificate_gets_no_password(
     await world.call("PUT", "/access/domains/corp", verify=0, check__connection=1)
     with pytest.raises(KvorumError, match="refuses the login of 'bind_dn'"):
         await world.call("PUT", "/access/domains/corp", password="wrong", check__connection=1)
+    with pytest.raises(KvorumError, match="can't connect to the directory"):
+        await world.call("PUT", "/access/domains/corp", delete="verify", check__connection=1)
+    await world.call("POST", "/access/users", userid="anna@corp")
+    await world.login("anna@corp", "annas secret")
+    await world.store.write("domains.cfg", Edit(world.store).text("domains.cfg").replace("\tverify 0\n", ""))
+    with pytest.raises(KvorumError, match="see the reason in the journal"):
+        await world.login("anna@corp", "annas secret")
 
 
 async def test_the_second_server_and_starttls_are_used(world: World, server: slapd.Slapd) -> None:

@@ -138,6 +138,12 @@ async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_key
     assert "secret-of" not in "".join(plan.values()) and new.errors() == {}
 
 
+async def test_a_realm_that_checked_no_certificate_goes_on_so_and_is_listed() -> None:
+    new = Cluster("n1")
+    await new.start(STORE | {"domains.cfg": f"{STORE['domains.cfg']}\tmode ldaps\n"})
+    assert "\tverify 0\n" in new.text("domains.cfg") and "realm:corp" in new.text("openings")
+
+
 async def test_users_log_in_as_before_and_root_as_it_does_here() -> None:
     new = Cluster("n1")
     await new.start()

@@ -11,14 +11,17 @@ from msgspec.structs import replace
 from permits import ANYTHING
 
 import kvorum
+from kvorum.access.files import domains_cfg
+from kvorum.access.openings import REALM
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.features import TODAYS_FORMS, own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
+from kvorum.problems import openings
 from kvorum.replication.records import failover
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
-from kvorum.store import Member, Membership
+from kvorum.store import Edit, Member, Membership, edit_files, restore_marker
 from kvorum.upgrade.service import Upgrade
 from kvorum.upgrade.steps import STORE_STEPS, StoreStep
 
@@ -159,3 +162,47 @@ async def test_a_step_that_fails_to_look_stops_neither_the_start_nor_the_others(
     upgrade = Upgrade.begin(store, tmp_path)
     async with upgrade.running():
         assert upgrade.store.membership.quorate and failover.read(store, 100)
+
+
+REALMS = (
+    "ldap: corp\n\tmode ldaps\n\nad: old\n\tsecure 1\n\n"
+    "ldap: plain\n\tport 389\n\nad: own\n\tmode ldaps\n\tverify 0\n"
+)
+
+
+def verify_of(store):
+    realms = domains_cfg.GUARDS.parse(store.read(domains_cfg.FILE).text).sections
+    return [realm.options.get("verify") for realm in realms]
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+async def test_old_realms_go_on_without_a_check_and_are_listed_until_they_are_closed(
+    store, tmp_path, has_quorum
+):
+    await set_release(store, is_upgraded=True)
+    await store.write(domains_cfg.FILE, REALMS)
+    set_quorum(store, has_quorum)
+    async with Upgrade.begin(store, tmp_path).running():
+        set_quorum(store, True)
+        await until(lambda: verify_of(store)[0], on=[store.watch], within_s=60)
+    assert verify_of(store) == ["0", "0", None, "0"]
+    assert list(openings.listed(Edit(store))) == ["realm:corp", "realm:old"]
+    await edit_files(store, lambda edit: REALM.close(edit, "corp"), who="root@pam")
+    assert verify_of(store) == ["1", "0", None, "0"] and list(openings.listed(Edit(store))) == ["realm:old"]
+
+
+@pytest.mark.parametrize(
+    ("writer", "verify"), [("a person", "1"), ("an older node", "0"), ("a restore", "0")]
+)
+async def test_a_new_realm_without_verify_keeps_its_meaning_through_a_restart(
+    store, tmp_path, writer, verify
+):
+    await set_release(store, is_upgraded=writer != "an older node")
+    if writer == "a restore":
+        await store.write(restore_marker.PAUSED, "")
+    async with Upgrade.begin(store, tmp_path).running():
+        await asyncio.sleep(1)  # the clock counts only waiting, so the first migration has ended
+        await store.write(domains_cfg.FILE, REALMS)
+        await until(lambda: verify_of(store)[0], on=[store.watch], within_s=60)
+    async with Upgrade.begin(store, tmp_path).running():
+        assert verify_of(store) == [verify, verify, None, "0"]

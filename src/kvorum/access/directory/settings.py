@@ -73,7 +73,7 @@ class Directory:
             bind_dn=options.get("bind_dn", ""),
             password=password,
             start_tls=mode == "ldap+starttls",
-            verify=_is_enabled(options, "verify"),
+            verify=property_string.flag(options.get("verify"), True, invalid=True),
             certificates=options.get("capath", CERTIFICATES),
             client_certificate=options.get("cert", ""),
             client_key=options.get("certkey", ""),

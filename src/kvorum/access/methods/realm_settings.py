@@ -264,9 +264,7 @@ class RealmSettings(RealmPath):
     )
     verify: Boolean | None = Field(
         None,
-        description=(
-            "Whether the LDAP or AD server's certificate is checked. A new realm checks it by default."
-        ),
+        description=("Whether the LDAP or AD server's certificate is checked. Default: 1."),
     )
 
     @property
