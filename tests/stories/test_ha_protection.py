@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,6 +12,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import config_path
+from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
@@ -212,11 +214,8 @@ async def test_without_a_limit_ha_starts_no_replica_that_a_nightly_backup_would_
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await protect_by_replica(cluster)
     await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
-    monkeypatch.setattr(freshness, "_two_intervals_s", lambda event, point: 1800.0)
-    behind_s = freshness.Freshness.behind_s
-    monkeypatch.setattr(
-        freshness.Freshness, "behind_s", lambda self, until: behind_s(self, until + 40 * 86400)
-    )
+    monkeypatch.setattr(freshness, "_two_intervals_s", lambda event, point: 1800.0)  # not the job's year 2099
+    monkeypatch.setattr(GuestFacts, "lost_at", lambda self, node, silent_s: time.time() + 40 * 86400)
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"description": "40 days later"})
     assert "target" not in (await outlook(cluster, "n1"))["guests"][0]
     assert "40 days behind" in (await problems(cluster))["ha-unprotected"]

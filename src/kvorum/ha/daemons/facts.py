@@ -23,7 +23,7 @@ from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
-from kvorum.ha.model import ManagerStatus, Mode, Resource, sid_in, type_of, vmid_of
+from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, sid_in, type_of, vmid_of
 from kvorum.ha.outlook import replica_age
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file
@@ -73,14 +73,17 @@ class GuestFacts:
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file) if placed else None
             fit = self.fits.fit(vmid_of(sid), file, cluster) if cluster is not None else resources[sid].fit
-            own_age = resources[sid].max_replica_age
+            own_age, stays_off = resources[sid].max_replica_age, resources[sid].request is not Request.STARTED
             is_intact = bool(copies) and self.has_left_in_order(node)
             is_sync = first_sync.is_done(self._store, vmid_of(sid))
             limit = limit_for(default_age if own_age is None else own_age, is_sync=is_sync)
             status, disk = statuses.get(sid), failed.get((node, sid))
             resources[sid] = resources[sid].with_failed_disk(disk, status)
             until = (status.damaged_at if status else 0) or (disk.paused_at if disk else 0) or lost_at(node)
-            lags, default_limits = self.replicas.lags(vmid_of(sid), file, until) if copies else ({}, {})
+            minds_age = stays_off or is_intact or limit is not None or resources[sid].has_failed_disk
+            minds_age |= not sleepers.isdisjoint(copies or ())
+            minds_age = bool(copies) and (minds_age or self.replicas.may_be_outdated(vmid_of(sid), until))
+            lags, default_limits = self.replicas.lags(vmid_of(sid), file, until) if minds_age else ({}, {})
             resources[sid] = replace(
                 resources[sid],
                 node=node,

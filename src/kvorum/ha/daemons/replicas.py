@@ -29,6 +29,7 @@ from kvorum.ha.manager.sentences import loss_clause
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.replication.records import age_limit, announcement, carried, contents, failover, primary
 from kvorum.replication.records.contents import Announced, Needs
+from kvorum.replication.records.freshness import GRACE_S
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.record import Failover
 from kvorum.replication.records.replica import same_guest
@@ -95,6 +96,11 @@ class ReplicaFacts:
         if node == file.path.split("/")[1] or self.needs(vmid, file) is None:
             return ""
         return node if node in self._store.membership.nodes else ""
+
+    def may_be_outdated(self, vmid: int, ran_until: float) -> bool:
+        """Returns whether a replica may exceed its default limit. This costs far less than ``lags``."""
+        announced = self._freshness.copies().get(vmid, {}).values()
+        return any(ran_until - copy.at >= GRACE_S for copies in announced for copy in copies)
 
     def lags(self, vmid: int, file: File, ran_until: float) -> tuple[dict[str, float], dict[str, float]]:
         """Returns the values for ``Resource.lags`` and ``default_limits``, from the configuration ``file``.

@@ -96,8 +96,10 @@ class Prospects:
 
     def _ageing(self) -> int:
         """Returns a number that changes whenever time alone may have made a replica too old."""
-        limits = [each.max_replica_age for each in self._facts.resources.values() if each.lags]
-        return int(time.time()) if any(limits) else int(time.time()) // 60 if None in limits else 0
+        resources = self._facts.resources.values()
+        if any(each.lags and each.max_replica_age for each in resources):
+            return int(time.time())
+        return int(time.time()) // 60 if any(each.copies for each in resources) else 0
 
     def _predict(self, record: ManagerStatus, cluster: Cluster) -> tuple[Outlook, ...]:
         configs, asked = self._guests.configs(self._facts.resources), set[tuple[str, str]]()

@@ -35,7 +35,8 @@ from kvorum.tasks.schedule import next_run
 
 MARKS = "replicated"
 """The store's folder for the ``Mark`` of each guest."""
-_DAY_S = 86400.0
+GRACE_S = 86400.0
+"""The part of ``Freshness.default_limit_s`` that every replica gets."""
 OVERDUE_S = 600.0
 """A job is overdue if it has missed two scheduled runs, and the first was due at least this long ago."""
 
@@ -137,7 +138,7 @@ class Freshness:
         Beyond that, a nightly backup is newer. A replica without scheduled runs has only the day.
         """
         since = int(max(self.at, self.unchanged_until))
-        return _DAY_S + (_two_intervals_s(self.schedule, since) if self.schedule else 0.0)
+        return GRACE_S + (_two_intervals_s(self.schedule, since) if self.schedule else 0.0)
 
     @property
     def label(self) -> str:
