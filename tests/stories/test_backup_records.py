@@ -268,11 +268,6 @@ async def test_a_daily_job_leaves_the_settings_that_a_monthly_rule_keeps(backups
     assert await settings_left_by_two_jobs(backups, "keep-monthly=2") == [True, False, True]
 
 
-@pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="the settings' archives don't record the job that has made them",
-)
 async def test_a_daily_job_leaves_the_last_settings_of_a_monthly_job(backups: Backups) -> None:
     assert await settings_left_by_two_jobs(backups, "keep-last=2") == [True, False, True]
 

@@ -11,5 +11,5 @@ class ClusterSettings(ABC):
     """The interface of the service that backs up the cluster's settings."""
 
     @abstractmethod
-    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log) -> None:
-        """Back them up to a place, and apply a retention there. Raises ``KvorumError``."""
+    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log, owner: str) -> None:
+        """Back them up to a place, and prune the archives of ``owner`` there. Raises ``KvorumError``."""

@@ -127,7 +127,7 @@ def of_settings(
 ) -> Permit:
     """Permits the old archives of the cluster's settings. ``archives`` has the time in each one's name.
 
-    An archive does not name its job, so it also stays for the rules of all ``jobs`` that write there.
+    An archive of an earlier release names no job, so it also stays for the rules of all ``jobs`` there.
     The time is also the order, so it runs ahead of a clock that was set back. The archives then seem to be
     of one day, and as many of them stay as the rules keep in all.
     """

@@ -21,8 +21,8 @@ PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
     "keep-yearly": lambda at: (at.year,),
 }
 _BACK = datetime.timedelta(minutes=10)
-_LEAP = datetime.timedelta(days=40)
-"""A shorter gap can't be told from runs that were missed, or that a monthly rule has thinned out."""
+_LEAP = datetime.timedelta(days=8)
+"""A weekly rule leaves shorter gaps. Runs that were missed for longer count as a leap, which keeps more."""
 _MAX_JUMPS = 4
 """Each jump keeps more, so a clock that jumps at every boot must not count each time."""
 

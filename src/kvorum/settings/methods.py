@@ -95,6 +95,7 @@ class OnNode(Parameters):
 class Save(OnNode):
     storage: StorageName
     rules: str = Field("", pattern=f"^(?:{prune.FORM})?$", description="The rules of retention.")
+    owner: str | None = Field(None, max_length=256, description="The job whose archives the rules prune.")
 
 
 class SettingsBackup(TypedDict):
@@ -220,5 +221,5 @@ async def own_files(ctx: Context, p: OnNode) -> str:
 async def save(ctx: Context, p: Save) -> None:
     """Back up the settings on a node that is the second place of another node's job."""
     await ctx.service(saving.Saver).save(
-        p.storage, prune.parse(p.rules), DaemonLog(), ctx.identity.node or ""
+        p.storage, prune.parse(p.rules), DaemonLog(), ctx.identity.node or "", p.owner
     )

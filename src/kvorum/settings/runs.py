@@ -32,6 +32,8 @@ class Run(msgspec.Struct, frozen=True):
     time: int
     utc_offset: int | None = None
     """The seconds by which the local time in the backups' names was ahead of UTC."""
+    owner: str | None = None
+    """The job whose retention applies, as in ``Made``. It is ``None`` if a node with 0.6 took part."""
 
     def includes(self, backup: Volume) -> bool:
         """Returns whether a backup is of this run, or older."""
@@ -43,9 +45,9 @@ class Run(msgspec.Struct, frozen=True):
         return parsed[2].replace(tzinfo=zone).timestamp() <= self.time
 
 
-def encoded(node: str, at: int) -> bytes:
+def encoded(node: str, at: int, owner: str | None = None) -> bytes:
     """Returns the content of ``FILE`` for a run that ends now."""
-    return msgspec.json.encode(Run(node, at, time.localtime(at).tm_gmtoff))
+    return msgspec.json.encode(Run(node, at, time.localtime(at).tm_gmtoff, owner))
 
 
 def of(archive: Archive) -> Run:

@@ -18,6 +18,7 @@ from kvorum.backup.vzdump.defaults import DEFAULT_STORAGE, DefaultsFile
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.recovery import Log
 from kvorum.interface import ROOT, Peers
 from kvorum.keep import rules as keep_rules
@@ -31,6 +32,7 @@ from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.store import Edit, File, Store, edit_files, rescue_marker, restore_marker
+from kvorum.store.node_versions import node_versions
 
 NODE_BYTES = 8 << 20
 """The limit for one node's own files."""
@@ -90,22 +92,28 @@ class Saver(ClusterSettings):
     def __init__(self, store: Store, storages: Storages, peers: Peers, root: Path) -> None:
         self._store, self._storages, self._peers, self.root = store, storages, peers, root
         self._turn = asyncio.Lock()
+        self._owners: dict[str, dict[Name, str | None]] = {}
+        """``Run.owner`` of the archives that this daemon has read, by storage."""
 
-    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log) -> None:
+    async def back_up(self, place: Place, rules: Mapping[str, int], log: Log, owner: str) -> None:
         if restore_marker.is_paused(self._store):  # a half-restored cluster must not pass for the newest
             log.line(f"the cluster's settings are not backed up {restore_marker.UNTIL}")
         elif place.node == self._store.node:
             is_first = keys.stored(self._store) is None
-            await self.save(place.storage, rules, log)
+            await self.save(place.storage, rules, log, owner=owner)
             if is_first:
                 log.line("keep their key outside the cluster: pvecm settings key > FILE")
         else:
             text = ",".join(f"{name}={min(count, 9999)}" for name, count in rules.items() if count)
             request, path = {"storage": place.storage, "rules": text}, PATH.format(node=place.node)
+            if node_versions(self._store).has(place.node, TODAYS_FORMS):
+                request["owner"] = owner
             await self._peers.call(place.node, "POST", path, request, timeout=3 * READ_S)
             log.line(f"the cluster's settings are also on node '{place.node}'")
 
-    async def save(self, storage: str, rules: Mapping[str, int], log: Log, run_of: str = "") -> None:
+    async def save(
+        self, storage: str, rules: Mapping[str, int], log: Log, run_of: str = "", owner: str | None = None
+    ) -> None:
         """Write an archive, read it back, and then apply the retention. Raises ``KvorumError``.
 
         ``run_of`` is the node whose run has this node as its second place.
@@ -119,7 +127,7 @@ class Saver(ClusterSettings):
             name = Name(max(int(time.time()), earlier[0].time + 1 if earlier else 0), node, key.id)
             files = await self._of_all_nodes(key, shelf, earlier, log)
             files |= {f"etc/pve/{file.path}": Saved(file.data, 0o600) for file in files_in(self._store)}
-            files[runs.FILE] = Saved(runs.encoded(run_of or node, name.time), 0o600)
+            files[runs.FILE] = Saved(runs.encoded(run_of or node, name.time, owner), 0o600)
             data = await asyncio.to_thread(lambda: key.encrypt(before_move.packed(node, name.time, files)))
             if len(data) > shelves.MAX_BYTES:
                 limit = f"{shelves.MAX_BYTES >> 20} MiB"
@@ -135,7 +143,9 @@ class Saver(ClusterSettings):
             # Only the archive of an unfinished restore can bring back the guests that still wait.
             needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
             rescue = rescue_marker.pending(self._store)
-            jobs = await self._rules_of_jobs(storage) if rules else []
+            owners = await self._owners_of(storage, shelf, key, name, owner, earlier) if rules else {}
+            earlier = [each for each, its in owners.items() if its in (owner, None)]
+            jobs = await self._rules_of_jobs(storage) if None in map(owners.get, earlier) else []
             permit = shelves.expired(name, earlier, rules, rescue.time if rescue else 0, jobs)
             if old := [
                 each for each in earlier if permit.covers(Thing.of_volume(each)) and str(each) != needed
@@ -144,6 +154,19 @@ class Saver(ClusterSettings):
                     await shelf.remove(old, permit)
                 except KvorumError as error:
                     log.warn(f"the older backups of the settings were not pruned: {error}")
+
+    async def _owners_of(
+        self, storage: str, shelf: Shelf, key: Key, new: Name, owner: str | None, earlier: Sequence[Name]
+    ) -> dict[Name, str | None]:
+        """Returns the owners of a series' earlier archives. One that can't be read is left out, and stays."""
+        known, found = self._owners.get(storage, {}), {}
+        for name in (each for each in earlier if each.series == new.series):
+            with contextlib.suppress(KvorumError):
+                found[name] = (
+                    known[name] if name in known else runs.of((await opened(shelf, name, key))[0]).owner
+                )
+        self._owners[storage] = {**found, new: owner}
+        return found
 
     async def _rules_of_jobs(self, storage: str) -> list[Mapping[str, int]]:
         """Returns the rules of each job for which this node may write archives to a storage."""

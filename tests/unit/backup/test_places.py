@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.keep import periods
 from kvorum.keep.backups import BY_HAND, Backup, Copy, Place, Run, Side, of_command, of_run, of_settings
 
 START, ONE = datetime.datetime(2026, 1, 1, 12), {"keep-last": 1}
@@ -177,12 +178,27 @@ def test_a_clock_that_is_wrong_for_a_week_expires_nothing_early_and_keeps_nothin
     assert wrong == right
 
 
-@pytest.mark.xfail(strict=True, reason="a leap of less than 40 days looks like runs that were missed")
-def test_a_short_leap_of_the_clock_expires_nothing_early() -> None:
+_LIKE_THINNING = pytest.mark.xfail(strict=True, reason="the gap looks like one that a rule has left")
+
+
+@pytest.mark.parametrize(
+    ("start", "days"), [(125, 30), pytest.param(147, 30, marks=_LIKE_THINNING)], ids=["early", "late"]
+)
+def test_a_short_leap_of_the_clock_expires_nothing_early(start: int, days: int) -> None:
     rules = {"keep-monthly": 3}
-    runs = zip(nights(rules, lambda _: 0), nights(rules, lambda night: 30 * (night >= 125)), strict=True)
-    right, wrong = list(runs)[125]
+    runs = zip(nights(rules, lambda _: 0), nights(rules, lambda night: days * (night >= start)), strict=True)
+    right, wrong = list(runs)[start]
     assert min(wrong) <= min(right)
+
+
+@pytest.mark.parametrize("every", [1, 7])
+def test_thinning_alone_never_looks_like_a_leap(every: int) -> None:
+    rules = {"keep-last": 3, "keep-daily": 7, "keep-weekly": 4, "keep-monthly": 6, "keep-yearly": 2}
+    times: list[datetime.datetime] = []
+    for day in range(0, 1200, every):
+        times.insert(0, START + datetime.timedelta(day))
+        assert not periods.jumps_in(times), day
+        times = [times[index] for index in sorted(periods.indexes_to_keep(times, rules))]
 
 
 def test_a_clock_that_jumps_at_every_run_does_not_fill_the_storage() -> None:

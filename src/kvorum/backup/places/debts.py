@@ -421,7 +421,7 @@ class Twins:
         is_current = owed.debt.retention == self._retention(options, backup_jobs(self._store))
         rules = self._reach.pruner.rules_in(place.storage, options) if is_current else {}
         try:
-            await self._reach.settings().back_up(place, rules, log)
+            await self._reach.settings().back_up(place, rules, log, options.owner)
         finally:
             owed.is_busy = False
         await self._drop(owed)

@@ -177,7 +177,8 @@ class BackupJobs:
             await job.twins.owe(0, name, job.options, log)
         try:
             rules = self._backups.rules(job.options)
-            await job.settings.back_up(Place(storage, self._manager.store.node), rules, log)
+            place = Place(storage, self._manager.store.node)
+            await job.settings.back_up(place, rules, log, job.options.owner)
         except KvorumError as error:
             return str(error)
         return ""
