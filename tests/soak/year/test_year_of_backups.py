@@ -200,6 +200,9 @@ class Year:
         listed = [await self.cluster.call("GET", path.format(node), request) for node in SERVERS]
         return [sorted(row["made"]["order"] for row in rows) for rows in listed]
 
+    def stored_files(self, node: str) -> int:
+        return sum(path.is_file() for path in (self.cluster[node].root / "state/vz/dump").rglob("*"))
+
     async def _caught_up(self) -> None:
         twins = self.cluster["n2"].service(Twins)
         async with asyncio.timeout(1800):
@@ -339,19 +342,30 @@ async def test_a_year_of_nights(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
             assert any(place["verification"]["state"] == "ok" for place in tested)
 
 
-@pytest.mark.parametrize("error_days", [365, -365])
+@pytest.mark.parametrize("error_days", [365, 30, -365])
 async def test_a_year_with_a_clock_that_is_wrong_for_a_week(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error_days: int
 ) -> None:
     most, start = 3 + 7 + 4, ARCHIVE_NIGHTS // 3
     async with two_servers(tmp_path, monkeypatch) as year:
         await year.protect(incremental=0)
-        before: list[int] = []
+        before, files, has_lagged = list[int](), list[int](), False
         for night in range(max(ARCHIVE_NIGHTS, start + 8)):
             year.clock.error_s = error_days * 86_400 * (start <= night < start + 7)
             first, second = await year.unjudged_night()
-            assert first == second and first[-1] > max(before, default=0), f"night {night} has no new backup"
+            assert {*first} <= {*second} and first[-1] > max(before, default=0), (
+                f"night {night} lacks a backup"
+            )
+            # When a jump ages out, the second place may keep one of its backups for another night.
+            assert len(second) - len(first) <= (not has_lagged), f"night {night}"
+            has_lagged = first != second
             assert {*before[-2:]} <= {*first} and len(first) >= min(night + 1, 3 + 7), f"night {night}"
             # Each of the two jumps spares a day and a week. The last tested backup stays too.
             assert len(first) <= most + 1 + 4 * (start <= night < start + 60), f"night {night}"
             before = first
+            files.append(max(map(year.stored_files, SERVERS)))
+        # The archives of the settings count too, and so do logs, records and whatever else a run leaves.
+        print(f"files on the fuller server, by night: {files}")
+        if len(files) >= start + 75:
+            assert max(files[start + 60 :]) <= 1.25 * max(files[:start]), "the storages grow"
+            await year.night()
