@@ -119,7 +119,9 @@ async def test_backups_stay_with_their_vm(
     await back_up(cluster, storage)
     (last,) = await listed(cluster, storage, "backup", ANN)
     assert last != first, "the retention goes on"
-    await cluster.run("DELETE", volume_path(last), user=ANN)
+    with pytest.raises(PermissionDenied, match="not a backup that you have made"):
+        await cluster.call("DELETE", volume_path(last), user=ANN)
+    await cluster.run("DELETE", volume_path(last))
     assert (await listed(cluster, storage, "backup")).keys() == {newest}
 
 
@@ -173,7 +175,7 @@ async def test_a_vm_from_before_the_identities_keeps_its_backups(three_nodes: Th
     await cluster.run("POST", CREATE, {"vmid": 101, "pool": "ann", "archive": old}, user=ANN)
     await cluster.run("POST", CREATE, {"vmid": 100, "force": 1, "archive": old}, user=ANN)
     await cluster.call("PUT", "/storage/shared", {"prune-backups": "keep-last=1"})
-    await back_up(cluster, "shared", ANN)
+    await back_up(cluster, "shared")
     (new,) = await listed(cluster, "shared", "backup")
     assert new != old, "the retention goes on"
 
