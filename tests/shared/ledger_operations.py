@@ -483,10 +483,6 @@ class Operations(BackupOperations, Incidents):
             self._release_states([entry])
             if copy["kind"] == "disks":
                 self._release_volumes(map(self._disks().get, copy["disks"].split()), copy["node"])
-        if (
-            copy["kind"] != "replica" and copy["origin"] != "job"
-        ):  # that may be the old disks, with all in them
-            self._ledger.release(self._ledger.out_of_sight(self._vmid, copy["node"]).__contains__)
 
     # Moves
 

@@ -104,6 +104,14 @@ FAULTS = {
         write; replicate; write; replicate
     """,
     "a failover keeps the only replica of a detached disk": "create; replicate rules=1; detach; fail-over",
+    "the history in a failed node's disks outlasts their deletion": """
+        create two=0; replicate rules=3; write; migrate to=n2; write; fail-over; switch-on; pass-time
+        delete-copy state=last-state; replicate
+    """,
+    "the history in a failed node's disks returns with them": """
+        create two=0; replicate rules=3; write; migrate to=n2; write; fail-over; switch-on; pass-time
+        recover state=last-state; replicate
+    """,
     "replicas with future dates displace no newer ones after a failover": """
         create two=0; set-clock days=365; replicate rules=3; write; replicate; write; migrate to=n2
         set-clock days=0; write; replicate; write; replicate; write; fail-over; switch-on; write; replicate

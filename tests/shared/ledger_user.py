@@ -206,7 +206,7 @@ class User:
     def _note_switch(self, vmid: int, copy: Row) -> None:
         """Note that a guest has switched to a copy. That gives up only the snapshots that it lacks.
 
-        The earlier replicas in the old disks are not listed until those disks are a replica again.
+        The earlier replicas in the old disks are not listed until their node is back.
         """
         own = (vmid, "restore-point", "")
         if node := self._reader.guests[vmid].node:

@@ -219,7 +219,8 @@ class _Copy(_Disks):
         stack.enter_context(receiver.replicas.holding(self.copy.job, id, give_way))
         async with receiver.locks[self.copy.job]:  # a run that is just ending may have let the point expire
             copy = await self.ctx.service(Recoveries).find(self.config.vmid, id)
-        if copy.kind == "last-state" and not self.volumes.items() <= copy.volumes.items():
+        may_move = copy.kind == "last-state" or self.copy.last_state
+        if may_move and not self.volumes.items() <= copy.volumes.items():
             raise KvorumError(f"the replica '{id}' has just moved to other volumes; try again")
         return await super().open(stack, readers, give_way)
 
@@ -233,7 +234,7 @@ async def _copy(ctx: Context, vmid: int, name: Name) -> _Disks:
     copy = await recoveries.find(vmid, str(name.copy))
     rights.require(ctx, vmid, copy, BACKUP)
     rights.require_mounting(ctx, vmid, copy)
-    if copy.kind in ("replica", "restore-point"):
+    if copy.is_in_replica:
         copy = await recoveries.for_clone(vmid, copy)
         _, original = await clone.of_point(ctx.service(Receiver).replicas, copy.job, copy.id)
     else:

@@ -282,7 +282,6 @@ async def test_going_back_in_the_guests_own_disks_spares_another_disk_under_the_
     assert cluster.read(101, "scsi1") == 2
 
 
-@pytest.mark.xfail(strict=True, reason="they are listed only when the first run back has taken them over")
 async def test_the_replicas_in_a_failed_nodes_disks_are_listed_when_it_is_back(three_nodes):
     point = await two_disks_in_a_replica(cluster := three_nodes)
     await migrate(cluster, "n2")
@@ -292,7 +291,27 @@ async def test_the_replicas_in_a_failed_nodes_disks_are_listed_when_it_is_back(t
     await cluster.take_over("n1")
     await cluster["n2"].boot()
     await copies(cluster, ("last-state", "n2"), kind="last-state")
-    assert point in await listed(cluster)
+    assert await byte_in(cluster, point, "scsi1") == 2
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": point})
+    assert point not in await listed(cluster)
+
+
+async def test_a_failover_keeps_the_states_of_a_tpm_that_the_guest_has_detached(three_nodes):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, tpmstate0="local:1")
+    image = cluster.image("n1", cluster.config(100).disks["tpmstate0"].volume)
+    await tool("qemu-io", "-f", "raw", "-c", "write -P 5 64k 64k", image)
+    await add_job(cluster, 0, "n2", "keep-last=9")
+    await cluster.run_replication(100)
+    point = (await cluster.replicas())[0]["copy"]
+    await migrate(cluster, "n2")
+    await cluster.run("POST", f"{cluster.vm(100)}/config", {"delete": "tpmstate0"})
+    await cluster.run_replication(100)
+    await cluster["n2"].kill()
+    await cluster.take_over("n1")
+    await cluster["n2"].boot()
+    await cluster.run_replication(100)
+    assert await byte_in(cluster, point, "tpmstate0") == 5
 
 
 async def test_a_node_that_fails_before_it_has_noted_its_disks_keeps_their_replicas(three_nodes):

@@ -30,8 +30,8 @@ Deletable: TypeAlias = KeptCopy | Replica | LastState
 """One copy, a replica with all its restore points, or the record of a last state whose volumes are gone."""
 
 
-def _kind(target: Deletable) -> str:
-    return target.kind if isinstance(target, KeptCopy) else ""
+def _is_in_replica(target: Deletable) -> bool:
+    return isinstance(target, Replica) or (isinstance(target, KeptCopy) and target.is_in_replica)
 
 
 def has_job(survey: Survey, job: str, node: str) -> bool:
@@ -62,7 +62,7 @@ def refusal(survey: Survey, node: str, target: Deletable, *, force: bool) -> str
         )
     if isinstance(target, KeptCopy) and (reason := _doubt_about_files(survey, target, force=force)):
         return reason
-    if _kind(target) == "disks" and node == survey.owner:
+    if isinstance(target, KeptCopy) and target.kind == "disks" and node == survey.owner:
         return (
             f"the configuration of {survey.label} is on node '{node}' and names these volumes; "
             f"first move it back to its present disks on node '{survey.primary}'"
@@ -154,20 +154,24 @@ class Deletion:
     async def delete(self, vmid: int, id: str, *, force: bool, log: TaskLog) -> None:
         """Delete a copy, or a whole replica. Raises ``KvorumError``. A failed call can be repeated."""
         target = await self.check(vmid, id, force=force)  # before ``exclusive`` interrupts a run
-        is_in_replica = isinstance(target, Replica) or _kind(target) in ("replica", "restore-point")
+        is_in_replica = _is_in_replica(target)
         async with (
             self._manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.USER, "deletion of a replica")),
             self._receiver.exclusive(target.job) if is_in_replica else contextlib.nullcontext(),
         ):
             home = primary.node_of(self._store, vmid)
             job, target = target.job, await self.check(vmid, id, force=force)
-            if target.job != job:
+            if (target.job, _is_in_replica(target)) != (job, is_in_replica):
                 raise ReplicationError(f"the replica '{id}' has just been set aside; try again")
             if is_in_replica:
                 await self._delete_from_replica(vmid, job, id, home)
             elif isinstance(target, KeptCopy) and target.kind == "disks":
                 self._check_record(vmid, "", home)
                 await self._delete_disks(target, log)
+            elif isinstance(target, KeptCopy) and target.last_state:
+                self._check_record(vmid, target.last_state, home)
+                permit = rules.named([Thing.of_state(vmid, PREFIX + id)])
+                await self._last_states.delete_point(vmid, job, id, permit, log)
             else:
                 for state in (each for each in await self._last_states.of(vmid) if each.snapshot == id):
                     await self._last_states.delete(state, home, rules.named([state.thing]), log)

@@ -147,6 +147,9 @@ class Inventory:
             if identities.is_earlier(self._store, vmid, state.identity, state.at):
                 copy = msgspec.structs.replace(copy, is_foreign=True)
             copies += [copy] if copy.volumes else []
+            listed = {each.id for each in copies}  # a replica may have got some of a point's disks
+            points = (_point_in(copy, each, gone) for each in state.points if each.id not in listed)
+            copies += [each for each in points if each.volumes]
         is_primary = primary.node_of(self._store, vmid) in ("", node)
         present = await self._existing(disks if is_primary else self._unlisted(vmid, disks, replicas, states))
         if present:
@@ -260,4 +263,13 @@ def _last_state_copy(state: LastState, node: str, needs: contents.Needs | None, 
         id=state.snapshot, kind="last-state", node=node, at=state.at, job=state.job, source=node,
         volumes=volumes, is_foreign=is_foreign, identity=state.identity, size=state.size,
         reason=state.reason, state=state.state,
+    )  # fmt: skip
+
+
+def _point_in(state: KeptCopy, point: Point, gone: set[str]) -> KeptCopy:
+    """Returns a restore point in the disks of a last state."""
+    volumes = {key: (name, point.snapshot) for key, name in point.disks.items() if name not in gone}
+    return KeptCopy(
+        id=point.id, kind="restore-point", node=state.node, at=point.at, job=state.job, source=state.node,
+        volumes=volumes, is_foreign=state.is_foreign, identity=state.identity, last_state=state.id,
     )  # fmt: skip

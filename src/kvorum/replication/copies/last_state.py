@@ -46,7 +46,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.replication.copies import old_history
-from kvorum.replication.copies.old_history import OldHistory
+from kvorum.replication.copies.old_history import OldHistory, exists, is_damaged, reusable_disks
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
 from kvorum.replication.records import failover, holds, primary
@@ -63,9 +63,6 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver, Request
 from kvorum.storage import StorageError, Storages, names
 from kvorum.storage.claims import VolumeNeeded, names_in
-from kvorum.storage.errors import NotADiskImage, NoVolume, UnreadableImage
-from kvorum.storage.images.inspection import inspect
-from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.storages import CONTENT_DEADLINE_S
 
@@ -199,7 +196,8 @@ class LastStates(Keeper):
         """
         found = old_history.volumes_of(config, record, read_shared_storages(self._manager.store))
         former = [name for name in found if name not in in_use and name not in state.all_volumes]
-        points = old_history.points_left(config, record, [*state.all_volumes, *former])
+        listed = old_history.points_left(config, record, [*state.all_volumes, *former])
+        points = await old_history.existing(self._storages, listed)  # some may have expired since the note
         known = {name for each in await self.of(state.vmid) for name in each.unchanged_volumes.values()}
         unique = {name for name in former if found[name]} - known
         for point in reversed(points):
@@ -420,7 +418,7 @@ class LastStates(Keeper):
         for key, volume in point.disks.items():
             id = VolumeId.parse(volume)
             snapshots = Snapshots.of(self._storages.of(id))
-            found = await snapshots.snapshots(id) if await self._exists(id) else frozenset()
+            found = await snapshots.snapshots(id) if await exists(self._storages, id) else frozenset()
             if point.snapshot not in found:
                 continue
             if name in found:  # from an interrupted attempt
@@ -502,7 +500,9 @@ class LastStates(Keeper):
             await self._manager.starter.tracker.begin_anew(record.vmid)
             await self._receiver.renames.finish(record.vmid)
             aside = await self._moved_aside(record)
-            reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
+            reusable = [
+                disk for disk in await reusable_disks(self._storages, record, sizes) if disk[0] not in aside
+            ]
             to_snapshot = {key for key, old, _ in reusable if has_snapshots(self._storages, old)}
             if await self._recorded(record) is None and (left := await self._old_disks(record)):
                 await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
@@ -516,33 +516,54 @@ class LastStates(Keeper):
             if key not in to_snapshot:
                 suffix = names.suffix(new, record.vmid)
                 volumes[key] = await history.copy(old, suffix, sizes[key], state.points), sizes[key]
-        in_points = {name for point in state.points for name in point.disks.values()}
-        for name in sorted({*in_points, *state.former_volumes} - history.holders.keys()):
-            await self._take_history(history, VolumeId.parse(name), state)
+        await self._take_history(history, state)
         if history.holders or history.taken:
             await asyncio.to_thread(replicas.register, await history.replica(volumes, state.points))
-            await self._pass_on_history(record, history)
+            await self._pass_on_history(state, history)
 
-    async def _take_history(self, history: OldHistory, volume: VolumeId, state: LastState) -> None:
-        """Give a replica the history in a volume that it does not reuse. Skips completed steps."""
-        try:
-            if await self._is_damaged(volume) or not await self._exists(volume):
-                return
-        except StorageError:  # the last state keeps what this volume has
-            return
-        if not await history.is_free(volume):
-            return
-        is_kept_whole = False
-        async with self._renaming[state.vmid]:
-            for each in await self.of(state.vmid):
-                for key in (key for key, name in each.unchanged_volumes.items() if name == str(volume)):
-                    if not (is_kept_whole := not has_snapshots(self._storages, volume)):
-                        await self._into_snapshot(each, key, volume)
-        await history.take(volume, state.points, is_kept_whole=is_kept_whole)
+    async def _take_history(self, history: OldHistory, state: LastState) -> None:
+        """Give a replica the history in the volumes that it does not reuse. Skips completed steps."""
+        in_points = {name for point in state.points for name in point.disks.values()}
+        for name in sorted({*in_points, *state.former_volumes} - history.holders.keys()):
+            if await history.can_take(volume := VolumeId.parse(name)):
+                is_kept_whole = not await self._free_for_change(state.vmid, volume)
+                await history.take(volume, state.points, is_kept_whole=is_kept_whole)
 
-    async def _pass_on_history(self, record: Failover, history: OldHistory) -> None:
+    async def _free_for_change(self, vmid: int, volume: VolumeId) -> bool:
+        """Put the last states that are a volume's present content into snapshots, or return ``False``."""
+        async with self._renaming[vmid]:
+            for state in await self.of(vmid):
+                for key in (key for key, name in state.unchanged_volumes.items() if name == str(volume)):
+                    if not has_snapshots(self._storages, volume):
+                        return False
+                    await self._into_snapshot(state, key, volume)
+        return True
+
+    async def history_for_guest(self, vmid: int, name: str) -> Replica | None:
+        """Returns the restore points in a last state whose volumes its guest is about to use."""
+        for state in (each for each in await self.of(vmid) if each.snapshot == name and each.points):
+            for volume in map(VolumeId.parse, state.former_volumes):
+                if await exists(self._storages, volume):
+                    await self._free_for_change(vmid, volume)
+            return msgspec.structs.replace(old_history.blank(state, state.job), points=state.points)
+        return None
+
+    async def _set_history_aside(self, state: LastState) -> None:
+        """Give a last state's restore points a replica of their own, in which they expire as strays."""
+        replicas = self._receiver.replicas
+        taken = {each.job for each in await asyncio.to_thread(replicas.of, state.vmid)}
+        job = core.aside_id(state.vmid, taken)
+        history = OldHistory(self._storages, replicas, old_history.blank(state, job), None)
+        async with self._receiver.exclusive(job):
+            await self._take_history(history, state)
+            if (aside := await history.aside(state, self._manager.store.node)).points:
+                await durable.in_thread(replicas.register, aside)
+                await self._pass_on_history(state, history)
+                await self._receiver.names.take_back(job)
+
+    async def _pass_on_history(self, before: LastState, history: OldHistory) -> None:
         """Take out of a last state what the new replica has got whole."""
-        if (state := await self._recorded(record)) is not None:
+        for state in (each for each in await self.of(before.vmid) if each.id == before.id):
             after = msgspec.structs.replace(
                 state,
                 points=tuple(
@@ -551,7 +572,7 @@ class LastStates(Keeper):
                 former_volumes=tuple(each for each in state.former_volumes if each not in history.taken),
             )
             permit = rules.duplicate(state.states - {state.thing}, is_elsewhere=True)
-            await self._edit(state.vmid, lambda index: index.with_last_state(after), permit)
+            await self._write(after, permit)
 
     async def _moved_aside(self, record: Failover) -> dict[str, str]:
         """Returns the new names of the old disks that have made room for a migration, by key."""
@@ -563,36 +584,11 @@ class LastStates(Keeper):
             if name != record.volumes.get(key)
         }
 
-    async def _reusable_disks(
-        self, record: Failover, sizes: Mapping[str, int]
-    ) -> list[tuple[str, VolumeId, VolumeId]]:
-        """Returns the disks that a VM left on this node at a failover, and that its new replica can reuse.
-
-        ``sizes`` maps each disk's key, such as ``scsi0``, to the size that the replica needs. A disk is
-        reusable only if it exists undamaged, has that size and can be renamed. Each entry of the result has
-        three parts: the key, its original volume id, and the volume id that it gets in the replica.
-        """
-        disks, number = [], record.job.partition("-")[2]
-        suffix = failover.fingerprint(record)
-        for key, name in record.volumes.items():
-            old = VolumeId.parse(name)
-            kind = self._storages.of(old)
-            try:
-                new = Allocation.of(kind).reassigned_name(
-                    old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}"
-                )
-            except StorageError:
-                continue  # a volume that can't be renamed is not reused
-            if await self._is_damaged(old):
-                continue
-            current = old if await self._exists(old) else new
-            if key in sizes and await self._exists(current) and await kind.size(current) == sizes[key]:
-                disks.append((key, old, new))
-        return disks
-
     async def _snapshot_and_rename(self, record: Failover, key: str, old: VolumeId, new: VolumeId) -> None:
         """Keep a disk's last state in a snapshot, then rename its volume. Skips completed steps."""
-        if not await self._exists(old):  # a crash may have come before the older states had followed
+        if not await exists(
+            self._storages, old
+        ):  # a crash may have come before the older states had followed
             await self._storages.volumes.rename(old, record.vmid, names.rest(new), is_committed=True)
             return
         await self._into_snapshot(await self._recorded(record) or self._new(record), key, old)
@@ -607,23 +603,6 @@ class LastStates(Keeper):
         whole = {other: name for other, name in state.unchanged_volumes.items() if other != key}
         volumes = {**state.volumes, key: str(volume)}
         await self._write(msgspec.structs.replace(state, volumes=volumes, unchanged_volumes=whole))
-
-    async def _is_damaged(self, volume: VolumeId) -> bool:
-        kind = self._storages.of(volume)
-        if kind.format(volume) != "qcow2" or not await kind.exists(volume):
-            return False
-        try:
-            async with self._storages.volumes.open(volume, "a replication", None) as opened:
-                return (await inspect(opened.path, opened.format)).is_corrupt
-        except (NotADiskImage, UnreadableImage):
-            return True
-
-    async def _exists(self, volume: VolumeId) -> bool:
-        try:
-            await self._storages.of(volume).size(volume)
-        except (NoVolume, NotADiskImage):
-            return False
-        return True
 
     # For administrators
 
@@ -698,8 +677,25 @@ class LastStates(Keeper):
             # The first run back may have moved the last state into snapshots meanwhile.
             state = next((each for each in await self.of(state.vmid) if each.id == state.id), state)
             async with primary.removing(self._manager.store, state.vmid, state.snapshot, home):
+                if state.points:
+                    await self._set_history_aside(state)
+                    state = next((each for each in await self.of(state.vmid) if each.id == state.id), state)
                 await self._remove(state, permit, log)
                 await self._forget(state, permit)
+
+    async def delete_point(self, vmid: int, job: str, id: str, permit: Permit, log: TaskLog) -> None:
+        """Delete a restore point in the old disks of ``job``. Raises ``KvorumError``."""
+        async with self._receiver.exclusive(job):
+            found = [(state, each) for state in await self.of(vmid) for each in state.points if each.id == id]
+            if not found or job in self._conversions:
+                raise ReplicationError(f"the replica '{id}' is moving to other volumes; try again")
+            state, point = found[0]
+            rest = tuple(each for each in state.points if each != point)
+            await self._write(msgspec.structs.replace(state, points=rest), permit)
+            for volume in map(VolumeId.parse, point.disks.values()):
+                part = [Thing.of_snapshot(volume, point.snapshot)]
+                parts = rules.parts_of(permit, Thing.of_state(vmid, point.snapshot), part)
+                await self._delete_snapshots(volume, [point.snapshot], parts, log)
 
     async def _forget_old_disks(self, state: LastState, keys: Collection[str]) -> None:
         """Keep a failover's entry from taking a later volume with an old disk's name for that disk."""
@@ -752,7 +748,7 @@ class LastStates(Keeper):
             for snapshot in snapshots:
                 await Snapshots.of(kind).delete_snapshot(volume, snapshot, permit)
         except StorageError:
-            if not await self._is_damaged(volume):
+            if not await is_damaged(self._storages, volume):
                 raise
             log.line(f"'{volume}' is damaged, so it stays as it is until no other replica needs it")
 
@@ -766,8 +762,8 @@ class LastStates(Keeper):
             return error.reasons
         return ""
 
-    async def _write(self, state: LastState) -> None:
-        await self._edit(state.vmid, lambda index: index.with_last_state(state))
+    async def _write(self, state: LastState, permit: Permit = NOTHING) -> None:
+        await self._edit(state.vmid, lambda index: index.with_last_state(state), permit)
 
     async def _forget(self, state: LastState, permit: Permit) -> None:
         permit = rules.parts_of(permit, state.thing, state.states)

@@ -115,7 +115,7 @@ def _remark_on_job(row: CopyRow, copy: KeptCopy) -> None:
 def _origin(survey: Survey, copy: KeptCopy) -> Origin:
     if copy.kind == "disks":
         return "primary" if is_primary(survey, copy) else "left"
-    if copy.kind == "last-state":
+    if copy.kind == "last-state" or copy.last_state:
         return "set-aside" if copy.reason else "failover"
     if has_job(survey, copy.job, copy.node):
         return "job"

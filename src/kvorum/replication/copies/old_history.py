@@ -17,13 +17,16 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_foreign
 from kvorum.guests.config.references import volume_references
+from kvorum.guests.configs import parse_config
 from kvorum.operations.snapshots.states import open_state
 from kvorum.operations.volumes.copying import fill
 from kvorum.replication.records import carried, failover
+from kvorum.replication.records.contents import identity
+from kvorum.replication.records.index import LastState
 from kvorum.replication.records.indexes import LastStateClaims
 from kvorum.replication.records.primary import FailoverClaims
 from kvorum.replication.records.record import Failover
-from kvorum.replication.records.replica import PREFIX, Labels, Point, Replica
+from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica
 from kvorum.replication.records.retention import oldest_first
 from kvorum.replication.transfer.messages import KEPT
 from kvorum.replication.transfer.old_disks import has_snapshots, point_of
@@ -31,6 +34,8 @@ from kvorum.replication.transfer.replicas import Replicas
 from kvorum.replication.transfer.storages import conversion_needs, snapshot_format
 from kvorum.replication.transfer.volumes import name_suffix
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.errors import NotADiskImage, NoVolume, UnreadableImage
+from kvorum.storage.images.inspection import inspect
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.snapshots import Snapshots
 
@@ -62,10 +67,79 @@ def points_left(config: GuestConfig, record: Failover, volumes: Collection[str])
     return tuple(each for each in points if each.disks)
 
 
+async def existing(storages: Storages, points: Iterable[Point]) -> tuple[Point, ...]:
+    """Returns the restore points with those disks that have their snapshots, or whose storage can't tell."""
+    found, kept = dict[str, Collection[str]](), []
+    for point in points:
+        for name in {*point.disks.values()} - found.keys():
+            with contextlib.suppress(StorageError):
+                is_there = await exists(storages, volume := VolumeId.parse(name))
+                found[name] = await Snapshots.of(storages.of(volume)).snapshots(volume) if is_there else ()
+        disks = {k: v for k, v in point.disks.items() if v not in found or point.snapshot in found[v]}
+        kept += [replace(point, disks=disks)] if disks else []
+    return tuple(kept)
+
+
+def blank(state: LastState, job: str) -> Replica:
+    """Returns an empty replica of a last state's guest."""
+    guest = identity(parse_config(state.vmid, state.config), state.identity)
+    return Replica(job=job, vmid=state.vmid, guest=guest, uuid=state.uuid, identity=state.identity)
+
+
+async def reusable_disks(
+    storages: Storages, record: Failover, sizes: Mapping[str, int]
+) -> list[tuple[str, VolumeId, VolumeId]]:
+    """Returns the disks that a VM left on this node at a failover, and that its new replica can reuse.
+
+    ``sizes`` maps each disk's key, such as ``scsi0``, to the size that the replica needs. A disk is
+    reusable only if it exists undamaged, has that size and can be renamed. Each entry of the result has
+    three parts: the key, its original volume id, and the volume id that it gets in the replica.
+    """
+    disks, number = [], record.job.partition("-")[2]
+    suffix = failover.fingerprint(record)
+    for key, name in record.volumes.items():
+        old = VolumeId.parse(name)
+        kind = storages.of(old)
+        try:
+            new = Allocation.of(kind).reassigned_name(old, record.vmid, f"{PREFIX}{number}-{key}-{suffix}")
+        except StorageError:
+            continue  # a volume that can't be renamed is not reused
+        if await is_damaged(storages, old):
+            continue
+        current = old if await exists(storages, old) else new
+        if key in sizes and await exists(storages, current) and await kind.size(current) == sizes[key]:
+            disks.append((key, old, new))
+    return disks
+
+
+async def is_damaged(storages: Storages, volume: VolumeId) -> bool:
+    """Returns whether a qcow2 image can't be used."""
+    kind = storages.of(volume)
+    if kind.format(volume) != "qcow2" or not await kind.exists(volume):
+        return False
+    try:
+        async with storages.volumes.open(volume, _USER, None) as opened:
+            return (await inspect(opened.path, opened.format)).is_corrupt
+    except (NotADiskImage, UnreadableImage):
+        return True
+
+
+async def exists(storages: Storages, volume: VolumeId) -> bool:
+    """Returns whether a volume exists, and is a disk image."""
+    try:
+        await storages.of(volume).size(volume)
+    except (NoVolume, NotADiskImage):
+        return False
+    return True
+
+
 class OldHistory:
     """Collects the volumes of one new replica. The caller registers the result of ``replica``."""
 
-    def __init__(self, storages: Storages, replicas: Replicas, blank: Replica, record: Failover) -> None:
+    def __init__(
+        self, storages: Storages, replicas: Replicas, blank: Replica, record: Failover | None
+    ) -> None:
+        """With the failover's ``record``, the replica also gets the guest's snapshots."""
         self._storages, self._replicas, self._blank, self._record = storages, replicas, blank, record
         self._labels = dict[str, Labels]()
         self._copies = list[str]()
@@ -98,8 +172,13 @@ class OldHistory:
         self.holders[str(old)] = str(made)
         return str(made)
 
-    async def is_free(self, volume: VolumeId) -> bool:
-        """Returns whether only the failover keeps a volume. A guest may have got it, to rescue its data."""
+    async def can_take(self, volume: VolumeId) -> bool:
+        """Returns whether a volume is sound, and only the failover keeps it. A guest may have got it."""
+        try:
+            if await is_damaged(self._storages, volume) or not await exists(self._storages, volume):
+                return False
+        except StorageError:
+            return False
         claims = (await self._storages.volumes.claims([volume]))[volume]
         own = (LastStateClaims.label, FailoverClaims.label)
         # The guest's own configuration means a volume with that name on its new node.
@@ -126,12 +205,19 @@ class OldHistory:
             all_volumes=tuple(dict.fromkeys((*self.holders.values(), *self.taken, *memory))),
             kept=(*memory, *filter(self._labels.get, self.taken)),
             snapshots=memory | self._labels,
-            inherited=await self._found(points),
+            inherited=await existing(self._storages, map(self._in_replica, points)),
             lent=bool(self.taken),
         )
 
+    async def aside(self, state: LastState, node: str) -> Replica:
+        """Returns the record of a replica on ``node`` that has only the points, and that no job updates."""
+        replica = await self.replica({}, state.points)
+        points = tuple(replace(each, job=each.job or state.job or NO_JOB) for each in replica.inherited)
+        volumes = {key: (name, 0) for each in points[-1:] for key, name in each.disks.items()}
+        return replace(replica, volumes=volumes, points=points, inherited=(), source=node, abandoned=True)
+
     async def _note_labels(self, old: VolumeId, new: VolumeId) -> None:
-        if labels := self._record.kept_snapshots.get(str(old)):
+        if self._record is not None and (labels := self._record.kept_snapshots.get(str(old))):
             found = await Snapshots.of(self._storages.of(new)).snapshots(new)
             self._labels[str(new)] = {name: label for name, label in labels.items() if name in found}
 
@@ -144,21 +230,14 @@ class OldHistory:
                     found[point.snapshot] = await state.size()
         return found
 
-    async def _found(self, points: Iterable[Point]) -> tuple[Point, ...]:
-        """Returns the restore points with those disks of which the replica has their snapshots."""
-        found, kept = dict[str, frozenset[str]](), []
-        for point in points:
-            disks = {key: self.holders[name] for key, name in point.disks.items() if name in self.holders}
-            for name in {*disks.values()} - found.keys():
-                volume = VolumeId.parse(name)
-                found[name] = frozenset(await Snapshots.of(self._storages.of(volume)).snapshots(volume))
-            if disks := {key: name for key, name in disks.items() if point.snapshot in found[name]}:
-                kept.append(replace(point, disks=disks))
-        return tuple(kept)
+    def _in_replica(self, point: Point) -> Point:
+        disks = {key: self.holders[name] for key, name in point.disks.items() if name in self.holders}
+        return replace(point, disks=disks)
 
     async def _reuse_memory(self) -> dict[str, Labels]:
         """Rename the saved memory of a VM's kept snapshots for the replica. Skips completed steps."""
-        record = self._record
+        if (record := self._record) is None:
+            return {}
         reused, stem = {}, f"{PREFIX}{record.job.partition('-')[2]}-{KEPT}"
         for number, (name, labels) in enumerate(sorted(record.kept_snapshots.items())):
             old, rest = VolumeId.parse(name), f"{stem}{number}-{failover.fingerprint(record)}"

@@ -78,6 +78,8 @@ class LocalCopy:
     """The replica whose newest restore point is meant. Without one, the volumes are used as they are."""
     name: str = ""
     """The copy's name in the record, if it has an entry."""
+    history: Replica | None = None
+    """For a last state that is used in place: a record with the restore points in its volumes."""
 
     @classmethod
     def of_replica(cls, replica: Replica) -> LocalCopy:
@@ -140,6 +142,10 @@ class Promoter:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
         if replica is not None and not after.template:
             after = await self._with_points(judge, after, replica, record, log)
+        elif copy.history is not None:
+            after = with_points(
+                judge, after, copy.history, storable(store, copy.history).points, expires=True
+            )
         record, saved_memory = _with_losses(record, before, after, shared)
         permit = rules.vanished(map(Thing.of_volume, saved_memory), found=())  # its snapshots are lost
         async with self._unfinished.operation(

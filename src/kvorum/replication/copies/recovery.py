@@ -104,7 +104,9 @@ class Recoveries:
             type = self._manager.type_of(vmid)
             advice = f"clone the {type.noun} instead: {type.command} clone {vmid} NEWID"
             raise ReplicationError(f"{type.label(vmid)} uses these disks; {advice}")
-        saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
+        states = await self._last_states.of(vmid)
+        saved = [state.config for state in states if state.snapshot == id]
+        saved += [point.config for state in states for point in state.points if point.id == id]
         if any(saved):
             config = parse_config(vmid, saved[0])
         if config is None:  # the oldest last states have no configuration
@@ -224,7 +226,10 @@ class Recoveries:
                 stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
                 volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
             disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
-        return LocalCopy(copy.at or time.time(), disks, name=copy.id if copy.kind == "last-state" else "")
+        if copy.kind != "last-state":
+            return LocalCopy(copy.at or time.time(), disks)
+        history = None if stays else await self._last_states.history_for_guest(vmid, copy.id)
+        return LocalCopy(copy.at or time.time(), disks, name=copy.id, history=history)
 
     async def _move_aside(self, vmid: int, volume: VolumeId) -> None:
         kind = self._storages.of(volume)

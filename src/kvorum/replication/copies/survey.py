@@ -87,6 +87,13 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     undoes_rollback: bool = False
     made_by: str = ""
     """For a restore point outside its job's replica: the job by whose rules it expires, if that exists."""
+    last_state: str = ""
+    """For a restore point in a failed primary's disks: the last state that has it until a replica does."""
+
+    @property
+    def is_in_replica(self) -> bool:
+        """Whether the copy is a restore point of the replica ``job``."""
+        return self.kind in ("replica", "restore-point") and not self.last_state
 
     @property
     def storages(self) -> frozenset[str]:

@@ -269,7 +269,7 @@ async def _new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
     manager.gate.check_quorum()
     rights.require(ctx, vmid, copy, "VM.Clone")
     rights.require_mounting(ctx, vmid, copy)
-    if copy.kind in ("replica", "restore-point"):
+    if copy.is_in_replica:
         copy = await ctx.service(Recoveries).for_clone(vmid, copy)
         _, original = await clone.of_point(replicas, copy.job, copy.id)
     else:
@@ -287,7 +287,9 @@ async def _new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
         storages, unfinished = ctx.service(Storages), ctx.service(Unfinished)
         with replicas.holding(copy.job, copy.id):
             source = original
-            if copy.kind == "last-state":  # the first run back may have renamed its volumes
+            if (
+                copy.kind == "last-state" or copy.last_state
+            ):  # the first run back may have renamed its volumes
                 await ctx.service(LastStates).until_renamed(vmid)
                 source = await ctx.service(Recoveries).original(vmid, copy.id)
             await clone.clone_copy(
