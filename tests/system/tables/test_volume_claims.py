@@ -327,8 +327,8 @@ RENAMING_NEW = {
 """These modules rename only volumes that they have just made."""
 RENAMING_OWN = {
     "storage/renames.py", "cluster/join/vmid_remap.py", "operations/migration/target.py",
-    "replication/copies/promotion.py", "replication/copies/last_state.py", "replication/copies/old_history.py",
-    "replication/transfer/disk_names.py",
+    "replication/copies/promotion.py", "replication/copies/last_state.py",
+    "replication/copies/old_history.py", "replication/transfer/disk_names.py",
 }  # fmt: skip
 """Here a volume stays with its guest, and the records follow."""
 
