@@ -124,7 +124,8 @@ def _running(vmid: str) -> int:
     if status.get("status") != "running":
         raise CommandFailure(f"CT {number} not running; start it with 'pct start {number}'")
     if status.get("qmpstatus") == "paused":
-        raise CommandFailure(f"CT {number} is paused; run 'pct resume {number}' first")
+        remedy = status.get("kvorum-trouble") or f"run 'pct resume {number}' first"
+        raise CommandFailure(f"CT {number} is paused; {remedy}")
     return number
 
 

@@ -91,6 +91,10 @@ class RunningContainer(Running):
         self._taken_processors = taken_processors
         self._monitor: Process | None = None
         self._is_paused = False
+        self._waits = False
+        """Whether the processes are frozen because of ``lack_of_room``, and not by a user."""
+        self.lack_of_room = ""
+        """Says which volume's write waits for space on its storage, or is empty."""
         self._is_shutting_down = False
         self._needs_remount = False
         self._installs = False
@@ -125,7 +129,7 @@ class RunningContainer(Running):
 
     @property
     def status(self) -> str:
-        return "paused" if self._is_paused else "running" if self.pid else "prelaunch"
+        return "paused" if self._is_paused or self._waits else "running" if self.pid else "prelaunch"
 
     @property
     def lxc_log(self) -> str:
@@ -142,7 +146,9 @@ class RunningContainer(Running):
             self.processors = limits.parse_processors(
                 text_in(self._unit.payload.path / limits.FILES["cores"])
             )
-            self._is_paused = text_in(self._unit.payload.path / "cgroup.freeze").strip() == "1"
+            is_frozen = text_in(self._unit.payload.path / "cgroup.freeze").strip() == "1"
+            self._waits = is_frozen and files.waits.exists()
+            self._is_paused = is_frozen and not self._waits
         elif pid in (_REBOOTING, _REMOUNTING):
             self._needs_remount = pid == _REMOUNTING
             files.reboot.touch()
@@ -294,12 +300,45 @@ class RunningContainer(Running):
 
     async def resume(self) -> None:
         """Let a paused container continue."""
-        if self._is_paused:
+        if was_paused := self._is_paused:
             await self._freeze(False)
+        self.follow_storage()
+        if self._waits and not was_paused:
+            raise GuestError(f"{self._config.label} is paused: {self.trouble}")
+
+    @property
+    def trouble(self) -> str:
+        """Says why the container waits, and what to do; or is empty."""
+        return self.lack_of_room and f"{self.lack_of_room}; free some space on its storage, and it goes on"
+
+    def follow_storage(self) -> None:
+        """Pause the container while one of its writes waits for space, and let it go on afterwards.
+
+        Otherwise its programs would pile up data in the node's memory, which a stop would lose.
+        """
+        attachment = self._volumes.in_use(self.vmid) if self.pid else None
+        entry, before = attachment and attachment.waiting, (self.lack_of_room, self._waits)
+        self.lack_of_room = entry.lack_of_room if entry else ""
+        waits = bool(entry) and not (self._is_paused or self._is_shutting_down)
+        if waits != self._waits:
+            with contextlib.suppress(OSError, GuestError):  # it is ending
+                if waits:
+                    self._files.write(self._files.waits, "")
+                (self._unit.payload.path / "cgroup.freeze").write_text(str(int(waits)))
+                self._note_waiting(waits)
+                log.warning("%s %s", self._config.label, f"is paused: {self.trouble}" if waits else "goes on")
+        if (self.lack_of_room, self._waits) != before:
+            self.on_change()
+
+    def _note_waiting(self, waits: bool) -> None:
+        self._waits = waits
+        if not waits:
+            self._files.waits.unlink(missing_ok=True)
 
     async def _freeze(self, frozen: bool) -> bool:
         try:
             self._is_paused = frozen
+            self._note_waiting(False)
             return await asyncio.to_thread(self._unit.payload.set_frozen, frozen)
         except OSError:
             self._is_paused = False
@@ -344,6 +383,7 @@ class RunningContainer(Running):
 
     async def stop(self, reason: str) -> None:
         self.end_reason = reason
+        self._volumes.give_up_waiting(self.vmid)
         await self._kill()
         self._is_stopped.set()
 
@@ -411,13 +451,15 @@ class RunningContainer(Running):
             self._loss = await self._volumes.release(self.vmid, force=True)
             await self._check_own()  # the volumes' locks are gone, so another node may have taken them
             self._mounted = await self._volumes.attach(self._config, log_line)
+            self._volumes.wait_when_full(self.vmid)
             self._needs_remount = False
         await self._boot(log_line)
         if not self._is_shutting_down:
             self._loss = ""  # the cluster log has it
 
     async def _end_processes(self) -> None:
-        self.pid, self._is_paused = 0, False
+        self.pid, self._is_paused, self.lack_of_room = 0, False, ""
+        self._note_waiting(False)
         self.on_change()
         await self._unit.kill(KILL_S)
         await self._unit.remove()

@@ -181,6 +181,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
             except BaseException:
                 await asyncio.shield(self._volumes.release(config.vmid))
                 raise
+        self._volumes.wait_when_full(config.vmid)
         return mounted
 
     async def _with_image(
@@ -263,6 +264,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
             netout=figures.net.sent,
             uptime=max(0, int(time.time() - guest.running_since)),
             pid=guest.pid,
+            problem="; ".join(filter(None, (guest.trouble, stopped.problem))),
         )
 
 

@@ -4,7 +4,8 @@
         await failures.give_up(vmid, log.line)    # the guest can't run here any more
 
 The signs are QEMU's I/O errors, the errors of a container's ext4, and a probe of each replicated guest's
-volumes. A full storage is no failure. The findings are in a file in /run, so they outlive the daemon.
+volumes. A full storage is no failure, and only pauses a container. The findings are in a file in /run, so
+they outlive the daemon.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.container.running import RunningContainer
 from kvorum.container.volumes import devices
 from kvorum.container.volumes.service import ContainerVolumes
 from kvorum.core import clock
@@ -222,6 +224,9 @@ class DiskFailures(Participant):
     async def _watch(self) -> float | None:
         manager = self._manager
         vmids = [guest.vmid for guest in manager.all_running() if not guest.is_incoming]
+        for guest in manager.all_running():
+            if isinstance(guest, RunningContainer):
+                guest.follow_storage()
         if (tick := (clock.now() + 0.001) // TICK_S) != self._probed_tick:
             self._probed_tick = tick
             self._probes = {vmid: task for vmid, task in self._probes.items() if not task.done()}

@@ -93,7 +93,7 @@ def of_storages(node: str, storages: Sequence[StorageRecord]) -> Iterator[Table]
     rows: list[Row] = []
     for each in storages:
         has_sizes = each.available and each.maxdisk
-        sizes = (each.maxdisk, each.disk, max(0, each.maxdisk - each.disk)) if has_sizes else (None,) * 3
+        sizes = (each.maxdisk, each.disk, each.free) if has_sizes else (None,) * 3
         flags = (int(each.available), 1, int(each.shared))  # a disabled storage has no record
         rows.append(((node, each.storage, each.plugintype), (*flags, *sizes)))
     yield Table(catalog.STORAGES, rows)

@@ -128,7 +128,7 @@ def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageReco
         usage, record = usages[key]
         name, _, node = key.partition(" ")
         storages.append(
-            {"storage": name, "node": node, "percent": int(usage * 100), "free": record.maxdisk - record.disk,
+            {"storage": name, "node": node, "percent": int(usage * 100), "free": record.free,
              "total": record.maxdisk}
         )  # fmt: skip
     node = node_of_storage(keys[0])
@@ -145,7 +145,7 @@ def _usage_by_storage(
 ) -> dict[str, tuple[float, StorageRecord]]:
     return {
         record.storage if record.shared else f"{record.storage} {node}": (
-            record.disk / record.maxdisk,
+            record.usage,
             record,
         )
         for node, node_records in sorted(records.items())

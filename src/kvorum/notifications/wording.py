@@ -199,7 +199,7 @@ Unless HA manages the guest, it stays off until you start it.
 {{storage}}{{#if node}} on node {{node}}{{/if}}: {{percent}} % used, {{human-bytes free}} left
 {{/each}}
 
-VMs are paused when no space is left on their storage.
+Guests are paused when no space is left on their storage.
 """,
     ),
     "problem": (

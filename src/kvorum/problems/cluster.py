@@ -296,9 +296,9 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[En
     percents: dict[tuple[str, str], dict[str, int]] = defaultdict(dict)
     for node, node_records in records.items():
         for record in node_records:
-            if record.available and record.maxdisk and record.disk / record.maxdisk >= FULL_USAGE:
+            if record.available and record.maxdisk and record.usage >= FULL_USAGE:
                 place = "" if record.shared else node
-                percents[record.storage, place][node] = 100 * record.disk // record.maxdisk
+                percents[record.storage, place][node] = 100 * record.disk // (record.disk + record.free)
     for (storage, _), by_node in percents.items():
         percent = max(by_node.values())
         problem = STORAGE_FULL.at(Object.storage(storage), storage=storage, percent=percent)

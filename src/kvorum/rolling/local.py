@@ -110,7 +110,7 @@ class LocalNode:
             self.work(),
             self._is_rebooting or self.is_closing or is_installing,
             services,
-            {record.storage: record.maxdisk - record.disk for record in records if record.available},
+            {record.storage: record.free for record in records if record.available},
             trouble,
             packages,
             shape.device_present or configuration is None or configuration.device is None,

@@ -411,7 +411,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
     base.services.checks.add(
         volume_problems.CHECK,
         volume_problems.VolumeProblems(container_volumes).find,
-        on=[manager.gate.changed.watch],
+        on=[manager.gate.changed.watch, manager.publisher.states.watch],
         every_s=TICK_S,
         while_=container_volumes.attachments,
     )

@@ -34,6 +34,18 @@ class StorageRecord(msgspec.Struct, frozen=True, kw_only=True):
     maxdisk: int = 0
     folder: str = ""
     """See ``StorageStatus.folder``."""
+    avail: int | None = None
+    """The bytes that guests can still use. A file system may keep further ones for root."""
+
+    @property
+    def free(self) -> int:
+        """``avail``, or all that is unused if the node does not tell it."""
+        return max(0, self.maxdisk - self.disk) if self.avail is None else self.avail
+
+    @property
+    def usage(self) -> float:
+        """How full the storage is for guests, from 0 to 1, as df(1) computes it."""
+        return self.disk / max(1, self.disk + self.free)
 
 
 async def collect(storages: Storages, node: str) -> list[StorageRecord]:
@@ -83,4 +95,5 @@ def _record(state: StorageState) -> StorageRecord:
         disk=space.used if space else 0,
         maxdisk=space.total if space else 0,
         folder=space.folder if space else "",
+        avail=space.avail if space else None,
     )

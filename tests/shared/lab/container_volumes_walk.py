@@ -249,6 +249,26 @@ async def direct(storage: str) -> None:
         await volumes.release(CT)
 
 
+async def full() -> None:
+    """A write waits for room, also while the relay is replaced."""
+    sh("mkdir /mnt/s; mkfs.ext4 -q -m0 /tmp/s 24M; mount -o loop /tmp/s /mnt/s")
+    async with daemon() as volumes:
+        await started(volumes, "dir: s1\n\tpath /mnt/s", "qcow2")
+        volumes.wait_when_full(CT)
+        sh("! dd status=none if=/dev/zero of=/mnt/s/filler bs=64k conv=fsync")
+        writing = asyncio.create_task(asyncio.to_thread(write, "held", sync=True))
+        attachment = attachment_of(volumes)
+        await until(lambda: attachment.waiting)
+        os.kill(first := attachment.record.relay[0], signal.SIGKILL)
+        await until(lambda: attachment.record.relay[0] != first and attachment.waiting)
+        assert not writing.done()
+        Path("/mnt/s/filler").unlink()
+        await writing
+        check_files("held")
+        assert await volumes.release(CT) == ""
+        check_nothing_is_left()
+
+
 async def btrfs() -> None:
     """The kernel mounts a file on btrfs by itself."""
     sh("modprobe btrfs; mkdir /mnt/b; truncate -s 256M /tmp/b; mkfs.btrfs -q /tmp/b; mount /tmp/b /mnt/b")

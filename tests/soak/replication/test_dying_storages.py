@@ -196,15 +196,16 @@ async def test_a_container_fails_over_unless_its_storage_is_only_full(
             await asyncio.to_thread(write_until_error, folder / "filler")
         else:
             die()
-        await asyncio.to_thread(write_until_error, plain_containers.root_of(cluster, "n1") / "data")
+        data = plain_containers.root_of(cluster, "n1") / "data"
+        writer = asyncio.create_task(asyncio.to_thread(write_until_error, data))
         if not is_full:
+            await writer
             await until(lambda: cluster["n2"].service(GuestManager).running(200))
             assert (plain_containers.root_of(cluster, "n2") / "etc/first").read_text() == "1"
             return
-        await problem(cluster, "container-volume-errors")
+        await problem(cluster, "container-storage-full")
         failures = cluster["n1"].service(DiskFailures)
-        await failures.stall(200)
-        (folder / "filler").unlink()
         assert not await failures.stall(200) and failures.of(200) is None
-        await cluster.run("POST", "/nodes/n1/lxc/200/status/stop")
-        await problem(cluster, "container-writes-lost")
+        (folder / "filler").unlink()
+        await writer  # it ends when the volume itself is full
+        assert data.stat().st_size > 16 << 20 and cluster["n1"].service(GuestManager).running(200)

@@ -73,6 +73,13 @@ async def test_the_cluster_notifies_only_once() -> None:
     assert [new for _, new in nodes.notified] == [["a"], ["b"], ["a"]]
 
 
+def test_a_storages_figures_are_those_that_guests_can_use() -> None:
+    record = StorageRecord(storage="local", plugintype="dir", available=True, disk=88, maxdisk=100, avail=0)
+    assert full_storages({"n1": [record]}, ()) == {"local n1"}
+    (told,) = storage_full(["local n1"], {"n1": [record]}).data["storages"]
+    assert (told["percent"], told["free"]) == (100, 0)
+
+
 def test_the_lowest_online_node_notifies() -> None:
     assert [is_reporter(cluster("n2", "n3"), name) for name in ("n1", "n2", "n3")] == [False, True, False]
     assert not is_reporter(cluster("n1", quorate=False), "n1")

@@ -242,9 +242,11 @@ export const deProblems: Shape<typeof enProblems> = {
     "storage-not-shared":
       "Storage {storage} gilt als gemeinsam, aber {nodes} sehen darin verschiedene Dateien.|Hängen Sie dort auf allen Knoten dasselbe Dateisystem ein, oder schalten Sie beim Storage „Gemeinsam“ aus.",
     "storage-full":
-      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Replikate oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
+      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots, Replikate oder ungenutzte Festplatten. Ist er voll, halten die Gäste an.",
     "container-volume-full":
       "Das Volume {key} von {guest} ist zu {percent} % voll.|Löschen Sie Dateien im Container, oder vergrößern Sie das Volume unter Ressourcen.",
+    "container-storage-full":
+      "{guest} ist pausiert, weil der Storage seines Volumes {volume} voll ist.|Schaffen Sie dort Platz. Der Container läuft dann von selbst weiter und hat nichts verloren.",
     "container-volume-errors":
       "Das Dateisystem auf dem Volume {volume} von {guest} hatte einen Fehler und ist jetzt schreibgeschützt.|Prüfen Sie, ob der Storage voll oder ausgefallen ist. Ein Neustart repariert danach das Dateisystem.",
     "container-volume-hangs":

@@ -73,6 +73,11 @@ class Files:
         return self.settings.with_name("reboot")
 
     @property
+    def waits(self) -> Path:
+        """Exists while the container is frozen only because a storage is full."""
+        return self.settings.with_name("waits")
+
+    @property
     def held(self) -> Path:
         """The first process does not run while this file exists. The hook writes its pid into it."""
         return self.settings.with_name("held")
@@ -113,7 +118,8 @@ class Files:
 
     def remove(self) -> None:
         """Remove the files. Nothing is removed recursively that could have a volume mounted below it."""
-        own = [self.log, self.monitor_pid, self.init_pid, self.reboot, self.held, self.leased, self.settings]
+        own = [self.log, self.monitor_pid, self.init_pid, self.reboot, self.held, self.leased, self.waits]
+        own.append(self.settings)
         if not self.is_foreign():
             shutil.rmtree(self.config.with_name("apparmor"), ignore_errors=True)
             own += [

@@ -13,8 +13,8 @@ The kernel reaches a volume in one of these ways, which ``model.way_for`` choose
 
     ext4 → the volume's own device
     ext4 → loop device → raw file
-    ext4 → /dev/nbdN → QEMU: export → throttle "top-KEY" → "drive-KEY" → volume
-    ext4 → loop device → nbdfuse → the same QEMU          (on a kernel without the NBD driver)
+    ext4 → /dev/nbdN → relay → QEMU: export → throttle "top-KEY" → "drive-KEY" → volume
+    ext4 → loop device → nbdfuse → the same relay and QEMU    (on a kernel without the NBD driver)
 """
 
 from kvorum.container.volumes.model import Mounted, Tree

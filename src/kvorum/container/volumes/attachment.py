@@ -24,12 +24,14 @@ from msgspec.structs import replace
 from kvorum.container.start_checks import check_is_disk
 from kvorum.container.volumes import devices, ext4, kernel_nbd, model, mounts, programs
 from kvorum.container.volumes.model import Entry, Mounted, Purpose, Record, Tree, Way
+from kvorum.container.volumes.relay import Relay
 from kvorum.container.volumes.server import Server, disk_of
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskLocked, GuestError, QmpRefused
 from kvorum.core.ids import VolumeId
 from kvorum.core.programs import not_installed
 from kvorum.core.reconciler import until
+from kvorum.core.waiting import until_first
 from kvorum.guests.container_config import ROOT, ContainerConfig, Mount
 from kvorum.guests.running import LogLine
 from kvorum.qemu import descriptors
@@ -87,6 +89,7 @@ class Attachment:
         """Keeps the loop devices until they are mounted."""
         process = Process.attach(*record.server, self._log) if record.server[0] else None
         self.server = None if process is None else Server(self.vmid, process, node.files, self._drives)
+        self.relay = Relay(self.vmid, node.files, *record.relay)
         found = {e.key: Process.attach(*e.helper, self._log) for e in record.entries if e.helper[0]}
         self._helpers = {key: helper for key, helper in found.items() if helper is not None}
 
@@ -105,6 +108,11 @@ class Attachment:
             )
             for e in self.record.entries
         }  # fmt: skip
+
+    @property
+    def waiting(self) -> Entry | None:
+        """A volume with a write that waits for space on its storage."""
+        return next((entry for entry in self._served() if self.relay.is_waiting(entry.key)), None)
 
     # Attaching
 
@@ -146,9 +154,18 @@ class Attachment:
 
     async def _connect_served(self, entry: Entry, opened: OpenVolume) -> str:
         server = await self._serve(entry, opened)
+        address = await self._relayed() if self.record.purpose is Purpose.RUN else server.address
         if entry.way is Way.FUSE:
-            return await self._loop(await self._start_helper(entry.key, server), direct_io=True, lock=False)
-        return await _to_its_end(partial(kernel_nbd.connect, self._backend(entry), server.address, entry.key))
+            return await self._loop(await self._start_helper(entry.key, address), direct_io=True, lock=False)
+        return await _to_its_end(partial(kernel_nbd.connect, self._backend(entry), address, entry.key))
+
+    async def _relayed(self) -> Path:
+        """Returns the relay's socket, and starts the relay unless it runs."""
+        if not self.relay.runs:
+            pid = self.relay.start().pid
+            self.save(relay=(pid, start_time(pid)))
+            await self._node.resources.keep_beyond_daemon(pid, f"ct-{self.vmid}-relay")
+        return self.relay.address
 
     async def _loop(self, file: Path, *, direct_io: bool, lock: bool) -> str:
         making = devices.loop(file, direct_io=direct_io, lock=lock)
@@ -175,7 +192,7 @@ class Attachment:
         await node.drives.record_use([disk])
         return self.server
 
-    async def _start_helper(self, key: str, server: Server) -> Path:
+    async def _start_helper(self, key: str, address: Path) -> Path:
         """Have nbdfuse show an export as a file, and return the file.
 
         It gets a mount namespace that never has this volume's ext4. The last process of a namespace unmounts
@@ -185,7 +202,7 @@ class Attachment:
             raise not_installed("nbdfuse", GuestError)
         place, ready = self.folder / f"{key}.fuse", self.folder / f"{key}.pid"
         place.mkdir(mode=0o700)
-        uri = f"nbd+unix:///{key}?socket={quote(str(server.address))}"
+        uri = f"nbd+unix:///{key}?socket={quote(str(address))}"
         command = ["nbdfuse", "-C", "1", "--pidfile", str(ready), str(place / "disk"), uri]
         log = self.folder / f"{key}.log"
         helper = Process.start_below_kernel(["unshare", "--mount", *command], (), log, None)
@@ -237,8 +254,26 @@ class Attachment:
             await self.server.connect()
             return self.server
 
+    async def until_unserved(self) -> int | None:
+        """Wait until QEMU or the relay has ended. Returns QEMU's status, or ``None`` if that is unknown.
+
+        The status is 0 if only the relay has ended, because that loses no acknowledged write either.
+        """
+        if self.server is None:
+            return None
+        qemu = self.server.process
+        if not self.record.relay[0] or self.relay.runs:
+            processes = filter(None, (qemu, self.relay.process))
+            await until_first(*(asyncio.create_task(each.ended.wait()) for each in processes))
+        return qemu.status if qemu.ended.is_set() else 0
+
     async def replace_server(self) -> None:
-        """Start a new QEMU in place of one that has ended, and connect the devices to it."""
+        """Start a new QEMU or relay in place of one that has ended, and connect the devices to it."""
+        if self.server is not None and not self.server.process.ended.is_set():
+            for entry in self._served():
+                with self.explaining(entry.key, entry.volume):
+                    await self._reconnect(kernel_nbd.await_reconnect, entry, self.server)
+            return
         if self.server is not None:
             await self.server.detach()
         self.server = None
@@ -264,6 +299,8 @@ class Attachment:
     async def grow(self, key: str, old_bytes: int, size_bytes: int) -> None:
         """Enlarge a volume and its block device. The volume's way must not be ``Way.FUSE``."""
         entry = self.entries[key]
+        if self.relay.is_waiting(key):  # the device's new size would wait for that write
+            raise GuestError(f"CT {self.vmid}: {entry.lack_of_room}; free some space on its storage first")
         kind = self._node.storages.of(volume := VolumeId.parse(entry.volume))
         if size_bytes > old_bytes:
             await GuestDisks.of(kind).before_growing(volume, size_bytes)
@@ -287,7 +324,8 @@ class Attachment:
         await self._reconnect(kernel_nbd.await_reconnect, entry, server)
 
     async def _reconnect(self, how: Callable[[str, Path, str], object], entry: Entry, server: Server) -> None:
-        await in_own_thread(partial(how, self._backend(entry), server.address, entry.key))
+        address = await self._relayed() if self.record.relay[0] else server.address
+        await in_own_thread(partial(how, self._backend(entry), address, entry.key))
 
     # Releasing
 
@@ -340,6 +378,7 @@ class Attachment:
             for helper in self._helpers.values():
                 helper.signal(signal.SIGKILL)  # on SIGTERM, it would wait for an unmount
                 await helper.wait(LET_GO_S)
+            await self.relay.end(LET_GO_S)
             if self.server is not None:
                 is_tracked = (await self._node.tracker.record(self.vmid)).disks and not self.loss
                 last = await self.server.last_bitmaps() if is_tracked else {}
@@ -407,7 +446,7 @@ class Attachment:
         task = asyncio.ensure_future(work)
         try:
             if not await self._patiently(asyncio.shield(task), patience_s):
-                await self.cut("its storage did not answer")
+                await self.cut("its storage is full" if self.waiting else "its storage did not answer")
                 if not await self._patiently(asyncio.shield(task), LET_GO_S):
                     raise GuestError("a storage does not answer; check it")
         finally:
@@ -473,6 +512,7 @@ class Attachment:
         self._loops.close()
         for helper in self._helpers.values():
             helper.detach()
+        self.relay.detach()
         if self.server is not None:
             await self.server.detach()
 

@@ -36,6 +36,10 @@ async def _frozen(attachment: Attachment, log: Log, keys: Collection[str]) -> As
     if not (folders := _mounted(attachment, keys)):
         yield
         return
+    if entry := attachment.waiting:
+        log.warn(f"{label} is copied as after a power cut, because it has {entry.lack_of_room}")
+        yield
+        return
     ending = Ending(signal=None, grace_s=None, patience_s=_THAW_S)  # a killed freezer would not thaw
     process = Process(programs.script(freezer.__file__, str(FROZEN_S), *folders), stdin=PIPE, ending=ending)
     try:

@@ -88,6 +88,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     helper: tuple[int, int] = (0, 0)
     """The pid and the start time of nbdfuse."""
 
+    @property
+    def lack_of_room(self) -> str:
+        """A clause that says that a write to this volume waits for space."""
+        return f"no space left at {self.key} ('{self.volume}')"
+
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
     """What a container has attached. A later version reads it after an upgrade, so fields never change."""
@@ -99,6 +104,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     entries: tuple[Entry, ...] = ()
     server: tuple[int, int] = (0, 0)
     """The pid and the start time of QEMU."""
+    relay: tuple[int, int] = (0, 0)
+    """The same for the relay. Only a running container has one."""
     lost: str = ""
     """Why the served volumes no longer work."""
 

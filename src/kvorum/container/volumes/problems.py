@@ -40,6 +40,16 @@ CONTAINER_VOLUME_HANGS = ProblemType(
     manual="containers.md",
     note="After 30 s.",
 )
+CONTAINER_STORAGE_FULL = ProblemType(
+    "container-storage-full",
+    Severity.ERROR,
+    values="vmid volume",
+    message="{guest} is paused, because the storage of its volume {volume} is full.",
+    remedy="Free some space on that storage. The container then goes on by itself, and has lost nothing.",
+    view=View(guest="summary"),
+    traits=Trait.OWN_CAUSE,
+    manual="storage.md",
+)
 CONTAINER_VOLUME_ERRORS = ProblemType(
     "container-volume-errors",
     Severity.ERROR,
@@ -91,6 +101,11 @@ class VolumeProblems:
         vmid, now = attachment.vmid, time.monotonic()
         if reason := attachment.record.lost:
             yield CONTAINER_VOLUMES_LOST.at(Object.guest(vmid), vmid=vmid, reason=reason, guest=f"CT {vmid}")
+            return
+        if full := attachment.waiting:
+            yield CONTAINER_STORAGE_FULL.at(
+                Object.guest(vmid), vmid=vmid, volume=full.volume, guest=f"CT {vmid}"
+            )
             return
         for entry in filter(lambda entry: entry.device, attachment.record.entries):
             completed, waiting = devices.activity(entry.device)

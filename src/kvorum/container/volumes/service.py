@@ -137,6 +137,8 @@ class ContainerVolumes:
         """
         if (attachment := self.attachment(vmid)) is None or attachment.record.purpose is Purpose.ADMIN:
             return ""
+        if force:
+            self.give_up_waiting(vmid)
         try:
             await self._close(vmid, FORCED_PATIENCE_S if force else PATIENCE_S, by_force=True)
         except GuestError as error:
@@ -148,6 +150,20 @@ class ContainerVolumes:
         found = self.attachment(vmid)
         is_run = found is not None and found.record.purpose is Purpose.RUN and vmid not in self._unwanted
         return found if is_run else None
+
+    def wait_when_full(self, vmid: int) -> None:
+        """From now on, let a served volume's writes wait while their storage is full.
+
+        Call this last before a boot. Earlier steps must fail instead, because nobody would see them wait.
+        """
+        if (attachment := self.attachment(vmid)) is not None:
+            with contextlib.suppress(OSError):
+                attachment.relay.hold()
+
+    def give_up_waiting(self, vmid: int) -> None:
+        """Undo ``wait_when_full`` for a stop. The volumes on other storages keep all their writes."""
+        if (attachment := self.attachment(vmid)) is not None:
+            attachment.relay.give_up()
 
     async def cut(self, vmid: int) -> None:
         """Let all I/O on a container's served volumes fail, so that its processes can be killed.
@@ -337,7 +353,7 @@ class ContainerVolumes:
             await asyncio.wait([keeper])
 
     async def _keep_served(self, attachment: Attachment, *, is_found: bool) -> None:
-        """Replace QEMU whenever it ends. Returns when the volumes are lost."""
+        """Replace QEMU or the relay whenever it ends. Returns when the volumes are lost."""
         if is_found and not attachment.record.lost:
             try:
                 async with attachment.lock:
@@ -346,16 +362,15 @@ class ContainerVolumes:
                 log.error("%s", error)
         short_lives = 0
         while not attachment.record.lost:
-            began, status = time.monotonic(), None
-            if (server := attachment.server) is not None:
-                await server.process.ended.wait()
-                status = server.process.status
+            began, status = time.monotonic(), await attachment.until_unserved()
             if attachment.record.lost:
                 break
             short_lives = short_lives + 1 if time.monotonic() - began < MIN_SERVER_LIFE_S else 0
-            reason = "the QEMU that served them has ended"
+            reason = "a process that served them has ended"
             if model.can_reconnect(attachment.record.entries, status) and short_lives <= MAX_SHORT_LIVES:
-                log.warning("CT %d: the QEMU of its volumes has ended; starting another", attachment.vmid)
+                log.warning(
+                    "CT %d: a process that serves its volumes has ended; starting another", attachment.vmid
+                )
                 try:
                     async with attachment.lock:
                         await attachment.replace_server()

@@ -199,7 +199,7 @@ class _Reader:
         """Returns the cluster's facts with the nodes' space. What a survey lacks is as last published."""
         found = {
             (node, each.storage): RoomSurvey(
-                status=StorageStatus(total=each.maxdisk, used=each.disk, avail=each.maxdisk - each.disk)
+                status=StorageStatus(total=each.maxdisk, used=each.disk, avail=each.free)
             )
             for node, records in self._published.items()
             for each in records

@@ -117,7 +117,7 @@ async def forecast(
     """
     warnings = []
     for record in statistics.read_records(store, target).get(target, ()):
-        status = StorageStatus(total=record.maxdisk, used=record.disk, avail=record.maxdisk - record.disk)
+        status = StorageStatus(total=record.maxdisk, used=record.disk, avail=record.free)
         own = {str(volume): size for volume, size in sizes.items() if volume.storage == record.storage}
         check = partial(shortage, status, storage=record.storage, node=target)
         if not own or not check(sum(own.values())):

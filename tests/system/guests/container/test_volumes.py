@@ -31,7 +31,7 @@ from tenants import Rights
 from three_nodes import until
 
 from kvorum.container.lxc import staging
-from kvorum.container.volumes import ContainerVolumes, attachment, devices, model
+from kvorum.container.volumes import ContainerVolumes, attachment, devices, freezing, model
 from kvorum.container.volumes.attachment import Attachment
 from kvorum.container.volumes.problems import VolumeProblems
 from kvorum.container.volumes.server import PROCESS_NAME
@@ -48,6 +48,7 @@ from kvorum.operations.container.upkeep import Upkeep
 from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
+from kvorum.storage.kinds.registry import KINDS
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),
@@ -111,6 +112,7 @@ class Node:
             with contextlib.suppress(OSError):
                 lines.append(file.read_text())
         children = children_with(f"process={PROCESS_NAME}") + children_with("nbdfuse")
+        children += children_with("relay_main")
         return [
             *(line for line in lines if f"{self.root}/" in line),
             *children,
@@ -392,6 +394,70 @@ async def test_a_full_volume_and_a_dead_server_are_problems(node: Node) -> None:
     psutil.Process(node.volumes.attachments()[CT].record.server[0]).kill()
     assert "CT 100 has lost its volumes" in await node.volumes.until_lost(CT)
     assert [problem.code for problem in await check.find()] == ["container-volumes-lost"]
+
+
+@contextlib.asynccontextmanager
+async def writing_to_a_full_storage(
+    node: Node, format: str
+) -> AsyncIterator[tuple[Path, Path, asyncio.Task[str]]]:
+    """Yields the file that fills the storage, a container's file, and the program that waits."""
+    (images := node.storages.get("local").images).mkdir(parents=True)
+    sh("mkfs.ext4", "-q", "-m0", node.root / "disk", "24M")
+    sh("mount", "-o", "loop", node.root / "disk", images)
+    try:
+        root = (await node.volumes.attach(await node.create(format), print))["rootfs"].path
+        node.volumes.wait_when_full(CT)
+        (node.root / "data").write_bytes(DATA * 4)
+        write = ("dd", f"if={node.root}/data", "bs=1M", "conv=fsync")
+        await asyncio.to_thread(sh, *write, f"of={root}/before")
+        with pytest.raises(subprocess.CalledProcessError):
+            sh("dd", "if=/dev/zero", f"of={images}/filler", "bs=64k", "conv=fsync")
+        writer = asyncio.create_task(asyncio.to_thread(sh, *write, f"of={root}/file"))
+        await until(lambda: node.volumes.attachments()[CT].waiting)
+        yield images / "filler", root / "file", writer
+    finally:
+        await node.volumes.release(CT, force=True)
+        sh("umount", "--lazy", images)
+
+
+@pytest.mark.parametrize("format", ["raw", "qcow2"])
+async def test_a_write_waits_for_room_on_its_storage_and_is_not_lost(node: Node, format: str) -> None:
+    async with writing_to_a_full_storage(node, format) as (filler, file, writer):
+        await node.restart()
+        await node.volumes.find(CT)
+        assert [each.code for each in await VolumeProblems(node.volumes).find()] == ["container-storage-full"]
+        async with freezing.frozen(node.volumes.attachments()[CT], Lines(), ["rootfs"]):  # a backup goes on
+            assert not writer.done()
+        filler.unlink()
+        await writer
+        assert await VolumeProblems(node.volumes).find() == [] and await node.volumes.release(CT) == ""
+        await node.volumes.attach(node.config, print)
+        assert file.read_bytes() == DATA * 4
+
+
+async def test_a_stop_ends_the_wait_for_room_and_keeps_what_was_flushed(node: Node) -> None:
+    async with writing_to_a_full_storage(node, "qcow2") as (filler, file, writer):
+        node.volumes.give_up_waiting(CT)
+        with pytest.raises(subprocess.CalledProcessError):
+            await writer
+        assert "rootfs" in await node.volumes.release(CT, force=True)
+        filler.unlink()
+        await node.volumes.attach(node.config, print)
+        assert file.with_name("before").read_bytes() == DATA * 4
+        assert await VolumeProblems(node.volumes).find() == []
+
+
+@pytest.mark.xfail(strict=True, reason="the kernel reads raw volumes on btrfs, LVM-thin and ZFS by itself")
+def test_a_write_can_wait_on_every_storage_that_can_run_out_of_room() -> None:
+    capabilities, file = KINDS["btrfs"].typical_capabilities(), Path("/mnt/btrfs/disk.raw")
+    way = model.way_for(capabilities, file, "raw", model.Purpose.RUN, replicated=False, has_nbd=True)
+    assert way.is_served
+
+
+async def test_a_container_never_waits_for_a_dead_relay(node: Node) -> None:
+    await node.volumes.attach(await node.create("raw"), print)
+    psutil.Process(node.volumes.attachments()[CT].record.relay[0]).kill()
+    assert "CT 100 has lost its volumes" in await node.volumes.until_lost(CT)  # nbdfuse can't reconnect
 
 
 async def test_no_other_node_mounts_a_container_whose_configuration_was_moved_to_it(node: Node) -> None:

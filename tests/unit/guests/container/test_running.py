@@ -16,6 +16,7 @@ from kvorum.container.lxc import staging
 from kvorum.container.lxc.files import Files
 from kvorum.container.running import RunningContainer
 from kvorum.container.volumes import ContainerVolumes
+from kvorum.container.volumes.model import Entry, Way
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.status.row import guest_row
@@ -32,6 +33,7 @@ class Node:
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.store, self.files = MemoryStore("n1"), Files(200, root / "lxc", root / "run-lxc")
         self.volumes = AsyncMock(ContainerVolumes, until_lost=AsyncMock(return_value="lost"))
+        self.volumes.in_use.return_value = None
         self.boot, manager = AsyncMock(), daemon_in(root, self.store).services.get(GuestManager)
         self.manager = manager
         self.unit = AsyncMock(monitor=lambda: Mock(ended=asyncio.Event()), payload=Mock(path=root))
@@ -105,6 +107,31 @@ async def test_lost_volumes_are_not_mounted_again_for_another_nodes_container(
     crash = await node.found().until_ended(print)
     assert crash.cause == "reboot-failed" and "CT 200 is on node 'n2'" in crash.message
     assert (node.volumes.attach.await_count, node.boot.await_count) == (0, 0)
+
+
+async def test_a_container_is_frozen_while_its_write_waits_and_a_users_pause_outlasts_that(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, freeze = Node(tmp_path, monkeypatch), tmp_path / "cgroup.freeze"
+    node.unit.payload.set_frozen = lambda frozen: bool(freeze.write_text(str(int(frozen))))
+    full = Entry(key="mp0", volume="local:200/x.raw", target="/srv", way=Way.NBD, format="raw", is_file=True)
+    node.volumes.in_use.return_value = attachment = Mock(waiting=full)
+
+    def followed() -> tuple[str, str]:
+        """Each step has a new daemon."""
+        (guest := node.found()).follow_storage()
+        return guest.status, freeze.read_text()
+
+    assert followed() == ("paused", "1")
+    with pytest.raises(GuestError, match=r"no space left at mp0 \('local:200/x.raw'\); free some space"):
+        await node.found().resume()
+    attachment.waiting = None
+    assert followed() == ("running", "0")
+    attachment.waiting = full
+    assert followed() == ("paused", "1")
+    await node.found().pause()
+    attachment.waiting = None
+    assert followed() == ("paused", "1")
 
 
 def test_a_volume_that_is_not_mounted_is_never_taken_for_a_folder_of_the_node() -> None:

@@ -113,7 +113,8 @@ ContainerStatusRow = Annotated[
 ]
 """A container's state and usage. Sizes are in bytes, and ``cpu`` is a share of ``cpus``, from 0 to 1.
 
-``mem`` is without the page cache. ``qmpstatus`` is ``paused`` while the container is suspended.
+``mem`` is without the page cache. ``qmpstatus`` is ``paused`` while the container is suspended, or waits
+for space on a storage. ``kvorum-trouble`` then says so.
 ``kvorum-crashed`` is the Unix time at which a stopped guest has crashed. ``kvorum-application`` is set if
 the first process is a program of its own, and no init system.
 """
