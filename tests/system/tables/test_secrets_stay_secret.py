@@ -227,9 +227,10 @@ async def plant(cluster: ThreeNodes, ports: dict[str, int]) -> None:
                                "token": SECRET, **receiver}),
         (f"{METRICS}/otel", {"type": "opentelemetry", "otel-protocol": "http", "otel-path": "/otel",
                              "otel-headers": b64(json.dumps({"X-Login": f"Bearer {SECRET}"})), **receiver}),
-        ("/storage", {"storage": "nas", "server": host, "password": SECRET, **share}),
+        ("/storage", {"storage": "nas", "server": host, "password": SECRET, "disable": 1, **share}),
     ):  # fmt: skip
         await cluster.call("POST", path, settings)
+    await cluster.call("PUT", "/storage/nas", {"disable": 0})
     device = {"node": "n2", "agent": "fence_echo", "options": f"ip={host},api_token={SECRET}1"}
     await cluster.call("PUT", f"{DEVICES}/bmc", {"password": SECRET, "secret": f"other={SECRET}2", **device})
 

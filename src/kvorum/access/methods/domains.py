@@ -230,7 +230,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     remaining = {key: value for key, value in entry.options.items() if key not in deleted}
     if entry.type in DIRECTORIES and "verify" not in remaining:  # a node with 0.6 checks nothing without it
         settings.setdefault("verify", "1")
-        deleted = [name for name in deleted if name != "verify"]
+        deleted = tuple(name for name in deleted if name != "verify")
     changed = RealmEntry(entry.type, {**remaining, **settings})
     kept = [name for name, types in SECRETS.items() if entry.type in types and password and not p.secret]
     require_again(_destination(entry), _destination(changed), kept, by_root=ctx.identity.is_root)
