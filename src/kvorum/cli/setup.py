@@ -81,10 +81,10 @@ def _exposure(proposal: Proposal) -> str:
             "The address is public, so the whole internet reaches the page's login. Let the firewall admit\n"
             "only the ADDRESS from which you manage the server. SSH stays open, in case that address "
             "changes:\n"
-            "  pvesh create /cluster/firewall/rules --type in --macro SSH --action ACCEPT --enable 1\n"
+            "  pvesh create /cluster/firewall/rules --type in --macro SSH --action ACCEPT\n"
             "  pvesh create /cluster/firewall/ipset --name management\n"
             "  pvesh create /cluster/firewall/ipset/management --cidr ADDRESS\n"
-            "  pvesh set /cluster/firewall/options --enable 1 --filter_nodes 1\n"
+            "  pvesh set /cluster/firewall/options --enable 1\n"
         )
     if public is not None and not public["second_factor"]:
         text += "On a public address, give root a second factor: open 'My account' on the page.\n"

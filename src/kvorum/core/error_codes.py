@@ -198,12 +198,10 @@ class ErrorCode(Enum):
         "port",
     )
     FIREWALL_STAYS_OFF = "The firewall is not switched on while a file has an error.", "file", "line"
-    FIREWALL_AFFECTS_OTHERS = ("The firewall can't be switched on for only one guest.",)
     FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
     FIREWALL_TOO_MANY_RULES = "The guest would have more rules than it may.", "count", "limit"
-    FIREWALL_BLOCKS_DHCP = "Warning: the guest's firewall blocks DHCP.", "cards"
     FIREWALL_FILE_BROKEN = "Warning: the file has an error, so its last good rules stay.", "file", "line"
     FIREWALL_FILE_STRICT = "Warning: the file has an error, and may have no last good rules.", "file", "line"
 

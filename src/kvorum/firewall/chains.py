@@ -97,6 +97,8 @@ class Needs:
     through upgrades may have any port of the kernel's range."""
     networks: tuple[Span, ...] = ()
     """The networks of this node's Corosync links. Without a cluster, the network of its own address."""
+    public_networks: tuple[Span, ...] = ()
+    """Such networks that are public. They are not among ``networks``, because strangers live there."""
     servers: tuple[Span, ...] = ()
     """Storages, fence devices, the QDevice and the realms' login servers."""
     name_servers: tuple[Span, ...] = ()
@@ -114,7 +116,7 @@ class Needs:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """A guest's network card that has ``firewall=1``."""
+    """A guest's network card that is filtered."""
 
     vmid: int
     key: str
@@ -215,7 +217,8 @@ def _needed(direction: Direction, options: HostOptions, needs: Needs) -> Iterato
         for known in (peers, servers):
             yield _accept(Why.ESTABLISHED, source=known, trait=Trait.ESTABLISHED)
         if needs.is_joining:
-            yield _accept(Why.JOINING, source=Among(needs.networks), service=ports(TCP, API_PORT))
+            neighbours = Among(merged([*needs.networks, *needs.public_networks]))
+            yield _accept(Why.JOINING, source=neighbours, service=ports(TCP, API_PORT))
         if needs.is_challenged:
             yield _accept(Why.ACME, service=ports(TCP, 80))
     else:
@@ -278,7 +281,7 @@ def _cluster_set(ipset: IpSet) -> Among:
 
 def _management(cluster: ClusterFirewall, needs: Needs) -> Among:
     alias, ipset = cluster.aliases.get(LOCAL_NETWORK), cluster.ipsets.get(MANAGEMENT)
-    local = [alias.span] if alias and alias.span and alias.span.version else []
+    local = [alias.span, *alias.further] if alias and alias.span and alias.span.version else []
     if alias is None or not alias.line:
         local += needs.networks
     return Among(merged([*local, *_permitted(ipset)]), MANAGEMENT)

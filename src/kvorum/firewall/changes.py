@@ -40,7 +40,7 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
     ``make`` runs in a thread.
     """
     judge = await Judge.of(ctx, target) if guard is Guard.CHECK else None
-    config = ctx.store.guests().get(target.owner)
+    config, defaults = ctx.store.guests().get(target.owner), stored.present_defaults(ctx.store)
 
     def guarded(edit: Edit) -> None:
         # The rules of a guest that is being destroyed must not return.
@@ -53,6 +53,8 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
             judge.check(_before(edit), edit.text)
         elif guard is Guard.UNDO:
             _put_on_trial(edit, ctx.identity.name)
+        if edit.operations and target.level is not Level.HOST:
+            stored.note_defaults(edit, defaults)
 
     await edit_files(ctx.store, guarded, who=ctx.identity.name, run=in_worker)
     file = await in_worker(lambda: target.resolved(stored.reader(ctx.store)))

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from kvorum.core.entry_checks import Known
+from kvorum.core.guest_types import DEFAULTS_FILE
 from kvorum.core.sections import Problem
 from kvorum.firewall import joining, trial
 from kvorum.firewall.document import Level
@@ -30,5 +31,6 @@ FILES = (
     _declared(GUEST_FILE, Level.GUEST),
     _declared(HOST_FILE, Level.HOST),
     ClusterFile(CONSENT_FILE),
+    ClusterFile(DEFAULTS_FILE),
     ClusterFile(trial.FILE),
 )

@@ -31,19 +31,16 @@ def blocked_cards(
     guest: GuestFirewall,
     config: GuestConfig,
     served: Container[str] = (),
-    *,
-    or_unknown: bool = False,
 ) -> Iterator[str]:
     """Yields the cards that use DHCP, and whose rules certainly stop it.
 
-    With ``or_unknown``, a card also counts if only the guest itself knows where its address comes from.
-    It always counts in one of the ``served`` vnets, which give addresses by DHCP.
+    A card always counts in one of the ``served`` vnets, which give addresses by DHCP.
     """
     if not guest.options.enable or guest.options.dhcp or config.template:
         return
     with contextlib.suppress(ValueError):  # an unreadable card and too many rules are reported elsewhere
         for port in ports_of(config):
-            is_likely = or_unknown or port.nic.bridge in served
+            is_likely = port.nic.bridge in served
             if port.has_firewall and (versions := _versions(config, port.key, is_likely)):
                 chains = card_chains(cluster, HostFirewall(), guest, card_of(port))
                 answers = (chains[way].explain(each) for v in versions for way, each in _EXCHANGES[v].items())

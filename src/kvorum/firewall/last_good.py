@@ -9,7 +9,7 @@ out of a lock-out.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 from kvorum.core.memo import MemoEach
@@ -65,7 +65,7 @@ class Chooser:
 
     def __init__(self) -> None:
         self._cluster: ClusterFirewall | None = None
-        self._clusters: MemoEach[str, tuple[Span | None, Named], ClusterFirewall] = MemoEach(
+        self._clusters: MemoEach[str, tuple[tuple[Span, ...] | None, Named], ClusterFirewall] = MemoEach(
             lambda text, given: resolve_cluster(parse_cluster(text), given[0], dict(given[1]).get)
         )
         self._hosts: MemoEach[str, tuple[ClusterFirewall, Named], HostFirewall] = MemoEach(
@@ -78,9 +78,18 @@ class Chooser:
         self._mentions: MemoEach[str, None, tuple[str, ...]] = MemoEach(lambda text, _: mentions(text))
 
     def choose(
-        self, texts: Texts, good: Texts | None, local_network: Span | None, sets: Lookup = no_sets
+        self,
+        texts: Texts,
+        good: Texts | None,
+        local_network: tuple[Span, ...] | None,
+        sets: Lookup = no_sets,
+        *,
+        is_confirmed: bool = True,
     ) -> Files:
-        """Returns the files that count. ``good`` comes from the previous result, if there is one."""
+        """Returns the files that count. ``good`` comes from the previous result, if there is one.
+
+        The node's ``enable`` is off in the result unless cluster.fw enables it, and ``is_confirmed``.
+        """
         outdated: list[str] = []
 
         def named(text: str) -> Named:
@@ -90,7 +99,10 @@ class Chooser:
             file = read(text)
             if _is_good(file) or earlier is None:
                 return file, text
-            if (kept := read(earlier)).options.enable and _is_good(kept) and not _says_off(file, text):
+            kept = read(earlier)
+            # Guests use the groups of a cluster.fw that leaves the nodes unfiltered.
+            serves_guests = isinstance(kept, ClusterFirewall) and not (kept.is_off or file.options.enable)
+            if (kept.options.enable or serves_guests) and _is_good(kept) and not _says_off(file, text):
                 outdated.append(path)
                 return kept, earlier
             return file, earlier
@@ -110,6 +122,8 @@ class Chooser:
             good.host if good else None,
             lambda text: self._hosts.of(text, (cluster, named(text))),
         )
+        if not (cluster.options.enable and is_confirmed):
+            host = replace(host, options=replace(host.options, enable=False))
         guests, guest_texts = {}, {}
         for vmid, text in texts.guests.items():
             guests[vmid], guest_texts[vmid] = pick(

@@ -12,6 +12,7 @@ import asyncio
 import base64
 import contextlib
 import enum
+import functools
 import logging
 import socket
 import time
@@ -25,19 +26,22 @@ from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, running
-from kvorum.firewall import connections, needs, netfilter, nft, stored, trial, vnets
+from kvorum.firewall import connections, needs, netfilter, nft, stored, vnets
 from kvorum.firewall.chains import Needs
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Files, Texts
 from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, LOCAL_NETWORK, HostOptions, Span
 from kvorum.firewall.packet_log import PacketLog
-from kvorum.firewall.parse import parse_cluster
+from kvorum.firewall.parse import parse_cluster, parse_guest
 from kvorum.firewall.plan import Compiler, Plan, running_ports
 from kvorum.firewall.tables import Tables
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.document import Document
+from kvorum.guests.firewall import card_switch
 from kvorum.interface import Peers
 from kvorum.network.links.filter import UNFILTERED, Filtering, Port
 from kvorum.store import Edit, Store
@@ -64,7 +68,7 @@ class State(enum.StrEnum):
     """Whether the rules are in force on a node."""
 
     OFF = "off"
-    """The cluster's firewall is off."""
+    """Neither the nodes nor any guest are filtered."""
     RUNNING = "running"
     STOPPED = "stopped"
     """An administrator has run ``pve-firewall stop``."""
@@ -80,6 +84,7 @@ class _Memory(msgspec.Struct, frozen=True):
     good: Texts
     node_addresses: dict[str, tuple[str, ...]]
     host_addresses: dict[str, tuple[str, ...]]
+    is_confirmed: bool = True
 
 
 class Loader:
@@ -102,12 +107,16 @@ class Loader:
         self._chooser, self._compiler = Chooser(), Compiler()
         self._tables = Tables(kernel or Kernel(paths))
         self._lock = asyncio.Lock()
-        files = store.on_files("firewall", HOST_FILE.format(node=store.node), *needs.FILES, *vnets.FILES)
+        own = (HOST_FILE.format(node=store.node), *(each.config_folder(store.node) for each in GuestType))
+        files = store.on_files("firewall", *own, *needs.FILES, *vnets.FILES)
         on = [files, store.on_published(KEY), store.watch_membership]
         self._reconciler = Reconciler("firewall", self._follow, on=on)
         self._ports: dict[str, tuple[Port, float]] = {}
-        """The cards with ``firewall=1``, and when each was admitted."""
+        """The cards of this node's guests, and when each was admitted."""
         self._good: Texts | None = None
+        self._is_confirmed = True
+        self._unused: object = None
+        """The last files that were found to filter nothing."""
         self._inputs: object = None
         self._is_clean = False
         """Whether this daemon has removed the tables of a firewall that is off."""
@@ -139,7 +148,7 @@ class Loader:
         """
         if configs := list(self._running_guests()):
             found = running_ports(configs, [name for _, name in socket.if_nameindex()])
-            self._ports = {port.name: (port, 0.0) for port in found if port.has_firewall} | self._ports
+            self._ports = {port.name: (port, 0.0) for port in found} | self._ports
         await asyncio.to_thread(self._recall)
         try:
             self._is_running = True
@@ -159,18 +168,35 @@ class Loader:
 
     async def admit(self, port: Port) -> None:
         """See ``CardFilter.admit``."""
-        if not port.has_firewall:
-            if self._ports.pop(port.name, None):
-                await self.sync()
-            return
-        self._ports[port.name] = (port, time.monotonic())
+        self.expect(port)
         await asyncio.shield(self._sync(starting=port))
+
+    def expect(self, port: Port) -> None:
+        """Note a card whose interface exists, or is about to."""
+        self._ports[port.name] = (port, time.monotonic())
+
+    def as_stored(self, port: Port) -> Port:
+        """Returns a card with the option ``firewall`` that its guest's file has now.
+
+        An upgrade and the closing of an opening change that file while the guest runs. A card's own
+        ``firewall=1`` counts in any case, because a changed card is admitted before its file is written.
+        """
+        store = self._store
+        if port.nic.options.get("firewall") and port.has_firewall:
+            return port
+        file = store.read(path) if (path := store.guests().get(str(port.vmid))) else None
+        if (card := _settings(file.text).get(port.key, "") if file else "") and port.nic.mac in card.upper():
+            switch = "0" if card_switch(card) is False else "1"
+            return replace(port, nic=replace(port.nic, options={**port.nic.options, "firewall": switch}))
+        return port
 
     def _check_loaded(self, port: Port) -> None:
         part = self.plan.cards.get(port.name)
         if part is None or self.state in (State.STOPPED, State.UNAVAILABLE):
             return
-        self.filtering().check(port.vmid, port.key, port.nic, is_behind_nat=port.is_behind_nat)
+        self.filtering().check(
+            port.vmid, port.key, self.as_stored(port).nic, is_behind_nat=port.is_behind_nat
+        )
         if refusal := self._tables.refused.get(port.vmid):
             raise GuestError(
                 f"{port.key}: the firewall rules of guest {port.vmid} can't be loaded: {refusal.cause}; "
@@ -222,7 +248,7 @@ class Loader:
     # For the API
 
     def ports(self, vmid: int) -> list[Port]:
-        """Returns the cards with ``firewall=1`` that a guest has, or has just had, on this node."""
+        """Returns the cards that a guest has, or has just had, on this node."""
         return [port for port, _ in self._ports.values() if port.vmid == vmid]
 
     async def surroundings(self) -> needs.Surroundings:
@@ -234,11 +260,13 @@ class Loader:
         """The guests' networks as the rules know them."""
         return self._surveyor.vnets
 
-    def local_network(self, found: needs.Surroundings) -> Span | None:
+    def local_network(self, found: needs.Surroundings) -> tuple[Span, ...]:
         """Returns the value of the alias ``local_network``. This may parse cluster.fw."""
         cluster = self.files.cluster if self.files else parse_cluster(Edit(self._store).text(CLUSTER_FILE))
         alias = cluster.aliases.get(LOCAL_NETWORK)
-        return alias.span if alias and alias.line else found.local_network
+        if alias and alias.line:
+            return (alias.span,) if alias.span else ()
+        return found.local_network
 
     @property
     def is_stopped(self) -> bool:
@@ -297,6 +325,8 @@ class Loader:
         await asyncio.shield(self._sync(anew))  # a cancelled start must not leave the kernel's state unknown
 
     async def _sync(self, anew: bool = False, turn: str = "", starting: Port | None = None) -> None:
+        if not self._store.membership.quorate and stored.lacks_defaults(self._store):
+            return  # the files await their migration, and the kernel keeps the rules that it has
         async with self._lock:
             files, state, before, version = self.files, self.state, self._reported(), self._store.version
             await self._compile(starting.name if starting else turn)
@@ -328,29 +358,39 @@ class Loader:
         )
         is_on_trial = self._good is not None and left_s is not None
         texts = await self._read()
-        if self._good is not None and not texts.cluster and not is_quorate:
-            texts, is_confirmed = self._good, True  # the store is empty until it has the others' copy
-        is_enabled = self._good is not None or await asyncio.to_thread(stored.enables, texts.cluster)
-        if not is_confirmed or not is_enabled:
+        if self._good is not None and not (texts.cluster or texts.guests or is_quorate):
+            texts, is_confirmed = self._good, self._is_confirmed  # it is empty until it has the others' copy
+        if self._good is None and (
+            (texts, is_confirmed) == self._unused
+            or not await asyncio.to_thread(_filters_anything, texts, is_confirmed)
+        ):
             self._switch_off()
+            self._unused = (texts, is_confirmed)
             return
         found = await self.surroundings()
         self.needs = replace(found.needs, is_challenged=self._challenges > 0)
         self._addresses = found.addresses
         oldest, interfaces = time.monotonic() - KEEP_PORT_S, self._interfaces()
         self._ports = {n: each for n, each in self._ports.items() if n in interfaces or each[1] > oldest}
-        ports = [self.vnets.with_leases(port) for port, _ in self._ports.values()]
-        inputs = (texts, self.needs, found.local_network, ports, is_on_trial, self.vnets)
+        cards = [self.as_stored(port) for port, _ in self._ports.values() if port.vmid in texts.guests]
+        ports = [self.vnets.with_leases(port) for port in cards if port.has_firewall]
+        inputs = (texts, is_confirmed, self.needs, found.local_network, ports, is_on_trial, self.vnets)
         if inputs == self._inputs and turn not in self.plan.waiting:
             return
         files = await asyncio.to_thread(
-            self._chooser.choose, texts, self._good, found.local_network, self.vnets.ipset
+            self._chooser.choose,
+            texts,
+            self._good,
+            found.local_network,
+            self.vnets.ipset,
+            is_confirmed=is_confirmed,
         )
-        if files.cluster.options.enable:
+        filters_nodes = files.cluster.options.enable and is_confirmed
+        if filters_nodes or (files.filtered_guests and not files.cluster.is_off):
             self.plan = await asyncio.to_thread(self._compiler.plan, files, self.needs, ports, turn)
             self.files, self._inputs = files, inputs
             if not is_on_trial:  # an undo that restores a broken file must not fall back on the undone rules
-                self._good = files.good
+                self._good, self._is_confirmed = files.good, is_confirmed
         else:
             self._switch_off()
 
@@ -360,14 +400,12 @@ class Loader:
 
     async def _read(self) -> Texts:
         store, read = self._store, stored.reader(self._store)
-        if store.read(CLUSTER_FILE) is None and store.read(trial.FILE) is None:
+        if not store.names("firewall"):
             return Texts()
         ids = (name.removesuffix(".fw") for name in store.names("firewall") if name.endswith(".fw"))
         guests = {int(id): read(GUEST_FILE.format(vmid=int(id))) for id in ids if id.isdecimal()}
         cluster, host = (stored.in_force(store, p) for p in (CLUSTER_FILE, HOST_FILE.format(node=store.node)))
-        return await asyncio.to_thread(
-            lambda: Texts(text, host(), guests) if (text := cluster()) else Texts()
-        )
+        return await asyncio.to_thread(lambda: Texts(cluster(), host(), guests))
 
     def _interfaces(self) -> set[str]:
         return {name for _, name in socket.if_nameindex()} if self._ports else set()
@@ -436,14 +474,15 @@ class Loader:
             memory = msgspec.msgpack.decode(self._memory_path.read_bytes(), type=_Memory)
         except (OSError, msgspec.MsgspecError):
             return
-        self._good, self._saved = memory.good, (memory, Plan())
+        self._good, self._is_confirmed, self._saved = memory.good, memory.is_confirmed, (memory, Plan())
         self._surveyor.node_addresses = dict(memory.node_addresses)
         self._surveyor.host_addresses = dict(memory.host_addresses)
 
     async def _save(self) -> None:
         """Keep the last good files, and the node's rules for its next boot."""
         surveyor, good = self._surveyor, self._good
-        memory = _Memory(good, dict(surveyor.node_addresses), dict(surveyor.host_addresses)) if good else None
+        addresses = dict(surveyor.node_addresses), dict(surveyor.host_addresses)
+        memory = _Memory(good, *addresses, self._is_confirmed) if good else None
         wanted = (memory, Plan(self.plan.node)) if memory else None
         has_failed = self.state is State.FAILED and nft.NODE_TABLE not in self._tables.loaded
         if wanted == self._saved or has_failed:
@@ -463,6 +502,17 @@ class Loader:
             self._saved = wanted
         except (KvorumError, OSError) as error:
             log.debug("the firewall's rules can't be saved for the next boot: %s", error)
+
+
+@functools.lru_cache(maxsize=1024)
+def _settings(config: str) -> dict[str, str]:
+    return {key: value for key, value in Document.parse(config).values("").items() if key.startswith("net")}
+
+
+def _filters_anything(texts: Texts, is_confirmed: bool) -> bool:
+    if is_confirmed and stored.enables(texts.cluster):
+        return True
+    return any(parse_guest(text).options.enable for text in texts.guests.values())
 
 
 def _encodable(memory: _Memory) -> _Memory:

@@ -78,8 +78,6 @@ class Judge:
             return None
         texts = Texts(read(CLUSTER_FILE), read(HOST_FILE.format(node=self.node)))
         files = Chooser().choose(texts, self.good, self.surroundings.local_network, vnet_sets.lookup(read))
-        if not files.cluster.options.enable:
-            return None
         return node_chains(files.cluster, files.host, self.surroundings.needs).get(Direction.IN)
 
 

@@ -203,6 +203,8 @@ class Alias(Record, frozen=True):
     span: Span | None
     """None if the address can't be read."""
     line: int = 0
+    further: tuple[Span, ...] = ()
+    """The other nodes' addresses, if this is ``local_network`` and the nodes' network is public."""
 
 
 class Member(Record, frozen=True):
@@ -249,14 +251,12 @@ class RateLimit:
 
 @dataclass(frozen=True, slots=True)
 class ClusterOptions:
-    """The options of cluster.fw. The policies are those of the nodes."""
+    """The options of cluster.fw. ``enable`` and the policies are those of the nodes."""
 
     enable: bool = False
     policy_in: Action = Action.DROP
     policy_out: Action = Action.ACCEPT
     policy_forward: Action = Action.ACCEPT
-    filter_nodes: bool = True
-    """The ``enable`` of each node whose own file does not set it."""
     ebtables: bool = True
     log_ratelimit: RateLimit = RateLimit()
 
@@ -293,7 +293,7 @@ class GuestOptions:
     enable: bool = False
     policy_in: Action = Action.DROP
     policy_out: Action = Action.ACCEPT
-    dhcp: bool = False
+    dhcp: bool = True
     ndp: bool = True
     radv: bool = False
     macfilter: bool = True
@@ -312,6 +312,8 @@ class ClusterFirewall:
     ipsets: Mapping[str, IpSet] = field(default_factory=dict)
     groups: Mapping[str, Group] = field(default_factory=dict)
     problems: tuple[Problem, ...] = ()
+    is_off: bool = False
+    """Whether the file says ``enable: 0``, which also stops the guests' filters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -321,7 +323,6 @@ class HostFirewall:
     options: HostOptions = HostOptions()
     rules: tuple[AnyRule, ...] = ()
     problems: tuple[Problem, ...] = ()
-    sets_enable: bool = False
 
 
 @dataclass(frozen=True, slots=True)

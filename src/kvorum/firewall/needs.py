@@ -29,6 +29,7 @@ from kvorum.firewall.model import TCP, UDP, Service, Span
 from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged, network
 from kvorum.ha.settings import config as ha_config
+from kvorum.network.bridge import has_public_address
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.storage import config as storage_config
 from kvorum.storage.kinds.rbd.settings import monitors
@@ -142,12 +143,22 @@ class Host:
     port_range: tuple[int, int]
 
     @classmethod
-    def read(cls, corosync_folder: Path) -> Host:
+    def read(cls, corosync_folder: Path | None) -> Host:
         """Ask the system. This call blocks."""
         servers = [server for path in _RESOLVERS for server in Resolver.parse(text_in(path)).servers]
         first, last = map(int, text_in(KERNELS_RANGE).split() or Needs().transfer_ports)
-        corosync_text = text_in(corosync_folder / "corosync.conf")
+        corosync_text = text_in(corosync_folder / "corosync.conf") if corosync_folder else ""
         return cls(tuple(own_interfaces()), tuple(_routed()), corosync_text, tuple(servers), (first, last))
+
+    def links(self, addresses: Iterable[str]) -> list[Interface]:
+        """Returns the interfaces that have these addresses, in their order."""
+        spans = filter(None, map(_span, addresses))
+        return [each for span in spans for each in self.interfaces if each.ip in span]
+
+    def is_public(self, link: Interface) -> bool:
+        """Returns whether a link's network is one of the internet, where a provider has other customers."""
+        ways_out = [link.ip, *(each.ip for each in self.links(self.routed))]
+        return link.ip.is_global and has_public_address(ways_out)
 
 
 def address_changes() -> AsyncIterator[None]:
@@ -167,7 +178,7 @@ class Surroundings:
     """The result of ``Surveyor.survey``."""
 
     needs: Needs
-    local_network: Span | None
+    local_network: tuple[Span, ...]
     """The value of the alias ``local_network``, unless cluster.fw defines it."""
     addresses: tuple[str, ...]
     """This node's addresses."""
@@ -212,7 +223,11 @@ class Surveyor:
         own = (
             self._spans(found.own) or self._spans(host.routed) or [single(i.ip) for i in host.interfaces[:1]]
         )
-        networks = [network(str(i.network)) for span in own for i in host.interfaces if i.ip in span]
+        links = host.links(map(str, own))
+        public = [each for each in links if host.is_public(each)]
+        local_network = tuple(network(str(each.network)) for each in links[:1])
+        if links[:1] == public[:1] != []:
+            local_network = merged([*own, *self._spans(found.peers)])
         tokens = join_token.Tokens.read(text(join_token.FILE)).rows
         first, last = Needs().cluster_ports[0]
         other_ports = [(port, port) for port in found.udp_ports if not first <= port <= last]
@@ -229,7 +244,8 @@ class Surveyor:
             peers=peers,
             cluster_ports=tuple(sorted([(first, last), *other_ports])),
             transfer_ports=host.port_range,
-            networks=merged(networks),
+            networks=merged(network(str(each.network)) for each in links if each not in public),
+            public_networks=merged(network(str(each.network)) for each in public),
             servers=servers,
             name_servers=merged(self._spans(host.name_servers) if asks_names else ()),
             services=tuple(dict.fromkeys(found.services)),
@@ -238,7 +254,7 @@ class Surveyor:
             tunnels=vnets.tunnels(self.vnets.networks, store.node, peers),
             gateways=gateways,
         )
-        return Surroundings(needs, next(iter(networks), None), tuple(str(i.ip) for i in host.interfaces))
+        return Surroundings(needs, local_network, tuple(str(i.ip) for i in host.interfaces))
 
     def _further_peers(self, published: Mapping[str, tuple[str, ...]]) -> list[Span]:
         """Returns the other nodes' addresses outside of Corosync's links, such as those for migrations."""

@@ -70,7 +70,6 @@ OPTIONS: Mapping[str, Option] = {
         ("log_level_in", "log_level_out", "log_level_forward", "smurf_log_level", "tcp_flags_log_level"),
         _LEVEL,
     ),
-    "filter_nodes": _PROTECTS,
     "policy_in": _policy(*Action),
     "policy_out": _policy(*Action),
     "policy_forward": _policy(Action.ACCEPT, Action.DROP),

@@ -32,16 +32,15 @@ def parse_cluster(text: str) -> ClusterFirewall:
     """Parses cluster.fw."""
     reader = _Reader(document_of(text, Level.CLUSTER))
     parts = reader.rules(), reader.aliases(), reader.ipsets(), reader.groups()
-    return ClusterFirewall(ClusterOptions(**reader.options), *parts, in_order(reader.problems))
+    is_off = not reader.options.get("enable", True)
+    return ClusterFirewall(ClusterOptions(**reader.options), *parts, in_order(reader.problems), is_off)
 
 
 @Remembered
 def parse_host(text: str) -> HostFirewall:
     """Parses a node's host.fw."""
     reader = _Reader(document_of(text, Level.HOST))
-    return HostFirewall(
-        HostOptions(**reader.options), reader.rules(), in_order(reader.problems), "enable" in reader.options
-    )
+    return HostFirewall(HostOptions(**reader.options), reader.rules(), in_order(reader.problems))
 
 
 @Remembered

@@ -75,7 +75,7 @@ class Compiler:
         )
 
     def plan(self, files: Files, needs: Needs, ports: Sequence[Port], turn: str = "") -> Plan:
-        """Returns the plan for the cards with ``firewall=1``. The cluster's firewall must be in force.
+        """Returns the plan for the cards without ``firewall=0``. The cluster's firewall must not be off.
 
         If a guest's cards have more than ``MAX_GUEST_RULES`` rules in all, each waits for its ``turn``, so
         that other changes can come between them. The first plan replaces the tables, and leaves none waiting.

@@ -38,10 +38,11 @@ NOWHERE = Span(0, 0, 0)
 
 
 def resolve_cluster(
-    file: ClusterFirewall, local_network: Span | None = None, sets: Lookup = no_sets
+    file: ClusterFirewall, local_network: tuple[Span, ...] | None = None, sets: Lookup = no_sets
 ) -> ClusterFirewall:
     """Resolves cluster.fw. ``local_network`` is the value of that alias unless the file defines it."""
-    aliases = {LOCAL_NETWORK: Alias(LOCAL_NETWORK, local_network or NOWHERE), **file.aliases}
+    first, *further = local_network or (NOWHERE,)
+    aliases = {LOCAL_NETWORK: Alias(LOCAL_NETWORK, first, further=tuple(further)), **file.aliases}
     names = Names(replace(file, aliases=aliases))
     file = replace(file, aliases=aliases, ipsets=names.resolved_sets(file.ipsets))
     names = Names(file, problems=names.problems, sets=sets)
@@ -52,8 +53,6 @@ def resolve_cluster(
 
 def resolve_host(file: HostFirewall, cluster: ClusterFirewall, sets: Lookup = no_sets) -> HostFirewall:
     """Resolves a node's file. ``cluster`` must be resolved."""
-    if not (file.sets_enable or cluster.options.filter_nodes):
-        file = replace(file, options=replace(file.options, enable=False))
     names = Names(cluster, sets=sets)
     rules = names.rules(file.rules)
     return replace(file, rules=rules, problems=in_order((*file.problems, *names.problems)))
@@ -89,14 +88,14 @@ class Names:
         """Returns the file in which an IP set is looked up."""
         return name.scope or (Scope.GUEST if name.name in self._guest.ipsets else Scope.CLUSTER)
 
-    def alias(self, name: Name) -> Span:
+    def alias(self, name: Name) -> tuple[Span, ...]:
         """Returns an alias' addresses. Raises ``ValueError``."""
         file = self._guest if self.alias_scope(name) is Scope.GUEST else self._cluster
         if name.scope is Scope.SDN or (alias := file.aliases.get(name.name)) is None:
             raise ValueError(f"there is no alias '{name}'")
         if alias.span is None:
             raise ValueError(f"the alias '{name}' can't be read")
-        return alias.span
+        return alias.span, *alias.further
 
     def resolved_sets(self, ipsets: Mapping[str, IpSet]) -> dict[str, IpSet]:
         """Returns IP sets with their ``spans``, and with members that name no alias."""
@@ -143,7 +142,7 @@ class Names:
             if given is not None and given.ipset is not None:
                 return Addresses(ipset=self._ipset(given.ipset, accepts=rule.action is Action.ACCEPT))
             if given is not None and given.aliases:
-                spans = (*given.spans, *map(self.alias, given.aliases))
+                spans = (*given.spans, *(span for name in given.aliases for span in self.alias(name)))
                 return Addresses(merged(span for span in spans if span != NOWHERE))
         except ValueError as error:
             raise FieldError(field, str(error)) from None
@@ -171,7 +170,8 @@ class Names:
             name, nomatch = members[index].value, members[index].nomatch
             assert isinstance(name, Name)
             try:
-                members[index] = Member(self.alias(name), nomatch)
+                members[index], *further = (Member(span, nomatch) for span in self.alias(name))
+                members += further
             except ValueError as error:
                 self.problems.append(Problem(line, str(error), fatal=True))
                 members[index], gaps = Member(None, nomatch), gaps | {nomatch}

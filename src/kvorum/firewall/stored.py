@@ -1,4 +1,4 @@
-"""Reads the firewall's state from the store: the texts that are in force, and whether they may be loaded.
+"""Reads the firewall's state from the store: the texts that are in force, and whether they apply to nodes.
 
     if is_armed(store):
         cluster = resolve_cluster(parse_cluster(text_in_force(store, CLUSTER_FILE)))
@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from kvorum.core import plain_text
+from kvorum.core.guest_types import DEFAULTS_FILE, OLD_DEFAULTS, TODAYS_DEFAULTS
 from kvorum.firewall import options, trial, vnet_sets
 from kvorum.firewall.document import Document, Level, document_of
 from kvorum.firewall.model import (
@@ -26,7 +27,8 @@ from kvorum.firewall.model import (
 )
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import Names, resolve_cluster, resolve_guest, resolve_host
-from kvorum.store import Store
+from kvorum.store import Edit, Store
+from kvorum.store.node_versions import has_older_node
 
 CONSENT_FILE = "firewall/consent"
 """Says whether the administrator knows that ``enable`` in cluster.fw has an effect.
@@ -70,7 +72,7 @@ def text_in_force(store: Store, path: str) -> str:
 
 
 def is_armed(store: Store) -> bool:
-    """Returns whether ``enable`` in cluster.fw may take effect."""
+    """Returns whether ``enable: 1`` in cluster.fw may take effect on the nodes."""
     return has_consent(text_in_force(store, CONSENT_FILE))
 
 
@@ -81,8 +83,29 @@ def has_consent(text: str) -> bool:
 
 @functools.lru_cache(maxsize=2)
 def enables(cluster_text: str) -> bool:
-    """Returns whether the text of cluster.fw asks for the firewall."""
+    """Returns whether the text of cluster.fw asks for the nodes' firewall."""
     return bool(options.read(document_of(cluster_text, Level.CLUSTER))[0].get("enable"))
+
+
+def filters_nodes(read: Reader) -> bool:
+    """Returns whether cluster.fw switches the nodes' rules on, and somebody has confirmed that."""
+    return has_consent(read(CONSENT_FILE)) and enables(read(CLUSTER_FILE))
+
+
+def lacks_defaults(store: Store) -> bool:
+    """Returns whether there are rules, but nothing says yet what their missing values mean."""
+    return store.read(DEFAULTS_FILE) is None and any(name.endswith(".fw") for name in store.names("firewall"))
+
+
+def present_defaults(store: Store) -> str:
+    """Returns the defaults of new rules: today's, unless a node would read them with the old ones."""
+    return OLD_DEFAULTS if has_older_node(store) else TODAYS_DEFAULTS
+
+
+def note_defaults(edit: Edit, defaults: str = "") -> None:
+    """Record the defaults with the first rules. A thread must pass the ``present_defaults``."""
+    if not edit.exists(DEFAULTS_FILE):
+        edit.write(DEFAULTS_FILE, defaults or present_defaults(edit.store))
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,8 +25,8 @@ _WHO = "root@pam"
 FIREWALL_UNCONFIRMED = ProblemType(
     "firewall-unconfirmed",
     Severity.WARNING,
-    message="The firewall is off, although cluster.fw enables it: nobody has confirmed these rules yet.",
-    remedy="Check the rules, then run '{command}'. To leave it off, write '--enable 0'.",
+    message="The nodes are not filtered, although cluster.fw enables that: nobody has confirmed its rules.",
+    remedy="Check the rules, then run '{command}'. To leave the nodes unfiltered, write '--delete enable'.",
     page_remedy="Check the rules, then turn the firewall on or off.",
     view=View(datacenter="firewall"),
     manual="firewall.md",
@@ -48,7 +48,7 @@ class Upkeep:
     async def running(self) -> AsyncIterator[None]:
         """Do the work while the context is open."""
         await self._look()
-        on = [self._store.on_files(CLUSTER_FILE, CONSENT_FILE, trial.FILE), self._store.watch_membership]
+        on = [self._store.on_files("firewall"), self._store.watch_membership]
         async with running(Reconciler("firewall's upkeep", self._work, on=on, retry_s=RETRY_S)):
             yield
 
@@ -69,6 +69,8 @@ class Upkeep:
 
     async def _work(self) -> float | None:
         self._on_change()
+        if stored.lacks_defaults(self._store):  # the migration at the daemon's start has found no such file
+            await edit_files(self._store, stored.note_defaults, who=_WHO)
         await self._undo_if_due()
         text, is_on = await self._look()
         await edit_files(self._store, lambda edit: self._settle_consent(edit, text, is_on), who=_WHO)

@@ -55,7 +55,7 @@ def start(
     guests.adopt(move, before.guests if before else ())
     settings.adopt(move, files)
     networks.adopt(move, hosts or {})
-    firewall.adopt(move)
+    firewall.adopt(move, (hosts or {}).get(move.node))
     if is_new := old not in origins:
         move.new.add(f"/nodes/{move.node}")
         edit.write(path := ORIGINS.format(node=move.node), f"{edit.text(path)}{old}\n")

@@ -525,7 +525,7 @@ def check_others(server: Server) -> Iterator[Finding]:
     """Yields the findings about the firewall, the network and the cluster."""
     yield from check_sdn(server)
     if re.search(r"(?mi)^\s*enable:\s*[1-9]", server.text("etc/pve/firewall/cluster.fw")):
-        yield DIFFERS, "the firewall's rules move along, but stay off until you confirm them"
+        yield DIFFERS, "the firewall's rules move along, but filter no node until you confirm them"
     features = (
         ("etc/network/interfaces", r"(?m)^\s*ovs_type", "Open vSwitch; use Linux bridges"),
         ("etc/pve/priv/tfa.cfg", r'"(webauthn|u2f|yubico|recovery)"\s*:\s*[\[{]\s*[{"]', _KEYS_ANEW),

@@ -10,12 +10,15 @@ from kvorum.core import ids
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
+from kvorum.firewall import stored
+from kvorum.firewall.model import CLUSTER_FILE
 from kvorum.guests import firewall
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.layout import moved_in
 from kvorum.moving import provenance
+from kvorum.moving.firewall import with_old_filters
 from kvorum.moving.plan import Move, Part
 from kvorum.moving.subvolumes import subvolumes
 from kvorum.storage import StorageConfig
@@ -94,6 +97,8 @@ def _add(move: Move, vmid: int, path: str) -> None:
     move.edit.delete(firewall.path(vmid))  # a former guest may have left rules
     if move.copy(firewall.path(vmid)):
         move.plan.add(Part.ADOPTED, "the firewall rules of guests", vmid)
+        text = with_old_filters(move, vmid, text, was_on=stored.enables(move.archive.text(CLUSTER_FILE)))
+        stored.note_defaults(move.edit)
     move.edit.write(target, text)
     provenance.write(move.edit, move.archive, vmid, move.old, old=old, adopted=text)
 

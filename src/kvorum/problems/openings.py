@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from kvorum.access.openings import REALM
-from kvorum.core.problems import Checks, Object, Problem, ProblemType, Severity
+from kvorum.core.problems import Checks, Object, Problem, ProblemType, Severity, View
 from kvorum.core.reconciler import Reconciler
+from kvorum.firewall.openings import KINDS as FIREWALL
+from kvorum.sdn.openings import ZONE
 from kvorum.store import Edit, Store, edit_files, openings
 from kvorum.store.openings import Kind
 
-KINDS: tuple[Kind, ...] = (REALM,)
+KINDS: tuple[Kind, ...] = (*FIREWALL, ZONE, REALM)
 """Each package adds its kinds here."""
 NAMED = 12
 """The problem names this many entries."""
@@ -22,6 +24,7 @@ LEFT_OPEN = ProblemType(
     "'pvecm openings list' has the ids.",
     page_remedy="Close them, unless you need them open.",
     button="closeOpenings",
+    view=View(datacenter="firewall"),
     manual="upgrade.md",
     note="It never lists a value that a user has set.",
 )

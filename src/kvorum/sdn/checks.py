@@ -6,7 +6,7 @@ The same sentences refuse a change, and describe a node that has joined or chang
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 
 from kvorum.core.findings import Finding, Reason
@@ -60,6 +60,11 @@ NO_WAY_OUT = Reason(
     "node {node} has no default route, so the NAT of network '{network}' leads nowhere",
     "give it one",
 )
+EXPOSED = Reason(
+    "network-exposed",
+    "network '{network}' does not reach node {node}, because it would cross the internet unencrypted",
+    "connect the nodes with WireGuard, and name their addresses on that link as the network's 'peers'",
+)
 PORT_TAKEN = Reason(
     "forward-port-taken", "a program on node {node} uses {protocol} port {port}", "choose another port"
 )
@@ -75,6 +80,19 @@ def fault(vnet: Vnet, node: str, host: Host) -> Finding | None:
         if vnet.mtu > parent.mtu:
             return _too_large(vnet, node, parent.name, parent.mtu, 0)
     return overlap(vnet, node, host) if vnet.type == "simple" else None
+
+
+def exposed(vnet: Vnet, node: str, tunnels: Mapping[str, Address]) -> Finding | None:
+    """Returns why a vnet without ``peers`` must not reach a node. VXLAN is neither encrypted nor signed.
+
+    ``tunnels`` has each node's address on Corosync's first link, the oldest node first. That node keeps the
+    vnet, so a rented server's guests stay connected when another server joins it.
+    """
+    first = next((each for each in tunnels if vnet.is_on(each)), node)
+    if vnet.type != "vxlan" or vnet.peers or node == first or node not in tunnels:
+        return None
+    is_public = tunnels[node].is_global or tunnels[first].is_global
+    return EXPOSED.found(network=vnet.name, node=node) if is_public else None
 
 
 def overlap(vnet: Vnet, node: str, host: Host) -> Finding | None:
@@ -136,8 +154,13 @@ def texts(findings: Mapping[str, Finding]) -> dict[str, str]:
 def refusals(before: Networks, after: Networks, hosts: Mapping[str, Host]) -> Iterator[str]:
     """Yields why the nodes can't take a change. A fault that a node has already stops no other change."""
     yield from after.errors
+    tunnels = {node: ipaddress.ip_address(host.tunnel) for node, host in hosts.items() if host.tunnel}
     for name, vnet in after.vnets.items():
         old = before.vnets.get(name)
+        for node in filter(vnet.is_on, tunnels):
+            was_exposed = old and old.is_on(node) and exposed(old, node, tunnels)
+            if (found := exposed(vnet, node, tunnels)) and not was_exposed:
+                yield str(found)
         for node, host in sorted(hosts.items()) if not vnet.refusal else ():
             # Permissions go by a bridge's name, so no node may have its own bridge of that name.
             for check in (fault, trouble) if vnet.is_on(node) else (_same_name,):
@@ -163,12 +186,13 @@ def tunnel_end(vnet: Vnet, host: Host) -> Address | None:
     return next((end for end in ends if host.owner_of(end)), None)
 
 
-def fitting_mtu(hosts: Iterable[Host]) -> int:
+def fitting_mtu(hosts: Iterable[Host], peers: Sequence[Address] = ()) -> int:
     """Returns the MTU for a new private network. A larger one than the internet's would only cause delays."""
     mtus = [VXLAN_MTU]
     for host in hosts:
-        if host.tunnel and (link := host.owner_of(end := ipaddress.ip_address(host.tunnel))):
-            mtus.append(link.mtu - VXLAN_OVERHEAD[end.version])
+        for end in peers or ([ipaddress.ip_address(host.tunnel)] if host.tunnel else []):
+            if link := host.owner_of(end):
+                mtus.append(link.mtu - VXLAN_OVERHEAD[end.version])
     return max(MIN_MTU, min(mtus))
 
 

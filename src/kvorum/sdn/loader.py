@@ -14,7 +14,7 @@ import ipaddress
 import logging
 import socket
 import zlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from ipaddress import IPv4Address
 
@@ -33,6 +33,7 @@ from kvorum.network.vnets import forwards, stored
 from kvorum.network.vnets.ipam import Leases
 from kvorum.network.vnets.model import Networks
 from kvorum.network.vnets.stored import Report
+from kvorum.network.vnets.values import Address
 from kvorum.sdn import checks, host, kernel, plan
 from kvorum.sdn.dnsmasq import Servers
 from kvorum.sdn.election import Election
@@ -163,7 +164,12 @@ class NetworkLoader:
             return
         own, present, link_networks = await self._look() if system else (Host(), [], ())
         here = [vnet for vnet in networks.vnets.values() if vnet.is_on(node) and system]
-        faults = {each.name: found for each in here if (found := checks.fault(each, node, own))}
+        tunnels = self._tunnels(self._reports | stored.reports(store) | {node: Report(tunnel=own.tunnel)})
+        faults = {
+            each.name: found
+            for each in here
+            if (found := checks.fault(each, node, own) or checks.exposed(each, node, tunnels))
+        }
         troubles = {each.name: found for each in here if (found := checks.trouble(each, node, own))}
         report = Report(
             networks.version if networks.vnets else 0,
@@ -245,12 +251,17 @@ class NetworkLoader:
         return plan.Cluster(
             store.node,
             self._reports,
-            plan.tunnels(members if store.membership.cluster else {}, self._reports),
+            self._tunnels(self._reports),
             stored.nodes(self._reports, named.peers),
             self._election.gateways(networks, serving),
             self._election.contested(networks, held),
             occupied(present),
         )
+
+    def _tunnels(self, reports: Mapping[str, Report]) -> dict[str, Address]:
+        membership = self._store.membership
+        members = sorted(membership.members if membership.cluster else (), key=lambda each: each.nodeid)
+        return plan.tunnels({each.name: each.address for each in members}, reports)
 
     async def _look(self) -> tuple[Host, list[links.Link], tuple[str, ...]]:
         """Returns the node's own network, all its interfaces, and the networks of its Corosync links."""

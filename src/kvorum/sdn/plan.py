@@ -30,6 +30,8 @@ class Bridge:
     peers: tuple[Address, ...] = ()
     """The other ends. Without any, the node has no VXLAN device, and no open port."""
     steps: Sequence[isolation.Step] = ()
+    is_tunnelled: bool = False
+    """Whether the VXLAN uses a private link of a node that stands in the internet, such as WireGuard."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,7 @@ class Cluster:
     reports: Mapping[str, Report]
     """The last report of each node, including this one and those that are offline."""
     tunnels: Mapping[str, Address]
-    """Each node's address on Corosync's first link."""
+    """Each node's address on Corosync's first link, the oldest node first."""
     nodes: isolation.Nodes
     gateways: Mapping[str, str]
     """The node that is each private network's gateway now."""
@@ -108,7 +110,9 @@ def make(
     node, bridges, moving = cluster.node, {}, {}
     report, shared = cluster.reports[node], isolation.shared_steps(networks, cluster.nodes)
     for name, vnet in networks.vnets.items():
-        if vnet.is_on(node) and not checks.fault(vnet, node, host):
+        if vnet.is_on(node) and not (
+            checks.fault(vnet, node, host) or checks.exposed(vnet, node, cluster.tunnels)
+        ):
             is_chosen = cluster.gateways.get(name) == node and name not in report.overlapping
             bridges[name] = bridge = _bridge(vnet, vnet.type == "simple" or is_chosen, shared, cluster, host)
             address = vnet.address if bridge.is_gateway else None
@@ -128,7 +132,9 @@ def _bridge(
     mac = vnet.gateway_mac if is_gateway else derived_mac(f"{cluster.node} {vnet.name}")
     parent, local = host.interface(vnet.parent), checks.tunnel_end(vnet, host)
     ends = vnet.peers or [
-        end for node, end in cluster.tunnels.items() if node != cluster.node and vnet.is_on(node)
+        end
+        for node, end in cluster.tunnels.items()
+        if node != cluster.node and vnet.is_on(node) and not checks.exposed(vnet, node, cluster.tunnels)
     ]
     peers = [end for end in ends if vnet.type == "vxlan" and not host.owner_of(end)]
     version = (local or next(iter(peers), IPv4Address(0))).version
@@ -140,6 +146,7 @@ def _bridge(
         local,
         tuple(sorted({end for end in peers if end.version == version}, key=int)),
         isolation.steps(vnet, shared) if is_gateway and vnet.is_private else (),
+        bool(local and not local.is_global and host.tunnel and ipaddress.ip_address(host.tunnel).is_global),
     )
 
 

@@ -18,7 +18,7 @@ from kvorum.store import Edit
 
 FIRST_TAG = 77001
 PREFIXES = range(16, 30)
-_PLACES = {"mtu": Kind.ZONE, "snat": Kind.SUBNET}
+_PLACES = {"mtu": Kind.ZONE, "peers": Kind.ZONE, "snat": Kind.SUBNET}
 """The settings that are not the vnet's."""
 
 Settings = Mapping[str, str]
@@ -45,7 +45,7 @@ def create(
         )
     tags = {each.get("tag") for entries in (running, pending) for each in entries[Kind.VNET].values()}
     tag = next(text for text in map(str, range(FIRST_TAG, 1 << 24)) if text not in tags)
-    mtu = str(checks.fitting_mtu(hosts.values()))
+    mtu = str(checks.fitting_mtu(hosts.values(), values.peers(settings.get("peers", ""))))
     new: dict[tuple[Kind, str], Options] = {
         (Kind.ZONE, name): {"type": "vxlan", config.PRIVATE: "1", "ipam": "pve", "mtu": mtu},
         (Kind.VNET, name): {"type": "vnet", "zone": name, "tag": tag},
@@ -65,11 +65,14 @@ def create(
     return entries
 
 
-def change(edit: Edit, name: str, settings: Settings) -> Entries:
+def change(edit: Edit, hosts: Mapping[str, Host], name: str, settings: Settings) -> Entries:
     changes.check_lock(edit, None)
     running, pending = changes.in_force(edit), config.read(edit.text)
     entries = {kind: dict(running[kind]) for kind in Kind}
-    for kind, id in _parts(find(running, name)):
+    vnet, peers = find(running, name), values.peers(settings.get("peers", ""))
+    if peers and (mtu := checks.fitting_mtu(hosts.values(), peers)) < min(vnet.mtu, model.VXLAN_MTU):
+        settings = {"mtu": str(mtu), **settings}  # an encrypted link needs room for its own headers
+    for kind, id in _parts(vnet):
         entries[kind][id] = _changed(kind, running[kind][id], settings)
         if id in pending[kind]:
             changes.write_entry(edit, kind, id, _changed(kind, pending[kind][id], settings))

@@ -98,6 +98,8 @@ def _input(plan: Plan) -> Iterator[str]:
         # The identifier follows UDP's header and VXLAN's flags (RFC 7348). Other programs may use others.
         tunnel = f"udp dport {bridge.vnet.port} @th,96,24 {bridge.vnet.tag}"
         yield f"{tunnel} {ip} saddr != {_set(bridge.peers)} drop"
+        if bridge.is_tunnelled:  # anybody can send a packet with a peer's address to the public interface
+            yield f"{tunnel} fib saddr . iif oif missing drop"
         yield f"{tunnel} meta nfproto {other} drop"
         yield f"{tunnel} {_PASS}"
     for bridge in (each for each in plan.bridges.values() if each.vnet.is_private):

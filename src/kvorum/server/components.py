@@ -64,7 +64,8 @@ def firewall(base: Base) -> Part:
     from kvorum.firewall.kernel import Kernel
 
     get, checks, name = base.services.get, base.services.checks, firewall_loader.CHECK
-    filtering = get(GuestManager).starter.card_filter.changed
+    card_filter = get(GuestManager).starter.card_filter
+    filtering = card_filter.changed
     loader = firewall_loader.Loader(
         base.store,
         base.paths,
@@ -73,6 +74,8 @@ def firewall(base: Base) -> Part:
         lambda: [guest.config for guest in get(GuestManager).all_running()],
         filtering.notify,
     )
+    while isinstance(card_filter, LateFilter) and card_filter.early:
+        loader.expect(card_filter.early.popitem()[1])
     checks.add(name, lambda: load_problems.find(loader, base.store.node), on=[filtering.watch])
     checks.add(
         "firewall-dhcp",
@@ -539,11 +542,13 @@ def openid(base: Base) -> None:
 
 
 class LateFilter:
-    """Implements ``CardFilter`` with the networks, and the firewall, which ``firewall=1`` activates."""
+    """Implements ``CardFilter`` with the networks, and the firewall, which its files activate."""
 
     def __init__(self, services: Services) -> None:
         self._services, self._components = services, services.get(Components)
         self.changed = Signal()
+        self.early: dict[str, Port] = {}
+        """The cards that were admitted before the firewall was active. Their guests may still be starting."""
 
     def filtering(self) -> Filtering:
         found = self._loader().filtering() if "firewall" in self._components.active else Filtering()
@@ -560,8 +565,10 @@ class LateFilter:
 
             await self._networks().admit(port.key, port.nic.bridge)
             await self._services.get(Follower).admit(port)
-        if port.has_firewall or self._components.is_needed("firewall"):
+        if self._components.is_needed("firewall"):
             await self._loader().admit(port)
+        else:
+            self.early[port.name] = port
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
         if self._components.is_needed("firewall"):

@@ -20,8 +20,10 @@ from kvorum.cluster.keys.node_files import CA
 from kvorum.core import lenient, plain_text
 from kvorum.core.entry_checks import words
 from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.guest_types import DEFAULTS_FILE, TODAYS_DEFAULTS
 from kvorum.core.sections import Section, SectionFile
 from kvorum.firewall.model import CLUSTER_FILE
+from kvorum.firewall.stored import filters_nodes
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
@@ -50,7 +52,8 @@ STATE = re.compile(
     r"""corosync\.conf.* | (?:priv/)?(?:authkey|pve-root-ca|pve-www)\..* | priv/(?:corosync-authkey|ha\.key).*
     | priv/(?:known_hosts|authorized_keys|join-tokens\.json|restored\.json)
     | (?:priv/(?:qdevice|lock|restored|ha-fence|moved-in)|copies|disk-ids|verified|replicated|selftest)/.*
-    | ha/(?!(?:resources|groups|rules)\.cfg$).* | firewall/(?:consent|trial\.json) | failures\.jsonl
+    | ha/(?!(?:resources|groups|rules)\.cfg$).* | firewall/(?:consent|defaults|trial\.json)
+    | failures\.jsonl
     | (?:renamed-nodes|removed-nodes|link-change|job-runs|sessions|cluster-update|selftest-report)\.json
     | (?:notification-state|acknowledged-problems)\.json | paused-after-restore | backup-removals\.json
     | sdn/(?:\.lock|gateways\.json) | absences/.* | nodes/[^/]+/(?:missed-rescue|live-restores/.*)
@@ -110,6 +113,9 @@ def begin(
         if keyring.is_key_file(path) and edit.text(path) not in ("", archive.text(path)):
             keyring.keep(edit, "replaced", edit.text(path))
         edit.write(waiting(path) if waits else path, data)
+    for vmid, guest in lost.items() if archive.text(DEFAULTS_FILE) != TODAYS_DEFAULTS else ():
+        text, was_on = archive.text(guest.path), filters_nodes(archive.text)
+        edit.update(waiting(guest.path), firewall.with_old_filters(move, vmid, text, was_on=was_on))
     users = UserConfig.parse(archive.text(user_cfg.FILE))
     edit.write(waiting(user_cfg.FILE), archive.text(user_cfg.FILE))
     pools = {id: replace(pool, vms=pool.vms.difference(lost)) for id, pool in users.pools.items()}

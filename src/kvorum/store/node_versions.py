@@ -14,6 +14,7 @@ import kvorum
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.features import (
     NODE_RECORD_KEY,
+    TODAYS_FORMS,
     Advertised,
     Feature,
     NodeVersion,
@@ -48,6 +49,12 @@ def node_versions(store: Store) -> NodeVersions:
             for member in sorted(store.membership.members, key=lambda member: member.name)
         )
     )
+
+
+def has_older_node(store: Store) -> bool:
+    """Returns whether a node is known to run the previous release."""
+    known = (node.advertised for node in node_versions(store).nodes if node.advertised.version)
+    return any(TODAYS_FORMS.name not in each.features for each in known)
 
 
 async def need_feature(store: Store, feature: Feature) -> None:

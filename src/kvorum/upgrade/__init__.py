@@ -10,7 +10,7 @@ pvedaemon migrates at its start, and after a restore of the cluster's settings::
 Each module has the steps for one old form, and ``steps`` lists them all. To add a step, follow these rules:
 
 - Look at the data itself. No marker says that a step is done: a node can go back, and a restore can bring old
-  files back.
+  files back. Only where the same text has a new meaning does a mark say which one counts.
 - Be cheap if there is nothing to do, because each start of the daemon pays for that.
 - Write the new form before you remove the old one, so that the step can be repeated after a crash.
 - Free no volume, snapshot or backup. What can't be read stays, and keeps its volumes (``claims``).

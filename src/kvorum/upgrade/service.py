@@ -14,7 +14,7 @@ from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.storage.claims import Claimant
 from kvorum.store import Edit, Store, edit_files
-from kvorum.store.node_versions import node_versions
+from kvorum.store.node_versions import has_older_node, node_versions
 from kvorum.upgrade import realm_verify, state_files
 from kvorum.upgrade.claims import JournalClaims, OldRecordClaims
 from kvorum.upgrade.held_store import HeldStore
@@ -85,15 +85,21 @@ class Upgrade:
             every_s=TICK_S,  # a node's version is part of its status, which changes all the time
             while_=self._awaits_last_node,
         )
+        busy = store.on_files(*(path for step in STORE_STEPS for path in step.returns_while_mixed))
+        while_mixed = Reconciler("migration beside older nodes", self._migrate_if_mixed, on=[busy])
         realms = Reconciler(
             "realms without 'verify'", self._follow_realms, on=[store.on_files(realm_verify.FILE)]
         )
-        async with reconciler.running(realms), reconciler.running(follower):
+        async with reconciler.running(realms), reconciler.running(follower), reconciler.running(while_mixed):
             yield
 
     async def _follow_realms(self) -> None:
         if self.store.membership.quorate:  # not before the migration, which has the realms from the start
             await realm_verify.follow(self._store)
+
+    async def _migrate_if_mixed(self) -> None:
+        if has_older_node(self._store):
+            await self._migrate_if_quorate()
 
     async def _migrate_if_quorate(self) -> None:
         if self._store.membership.quorate:

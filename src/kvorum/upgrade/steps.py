@@ -6,15 +6,18 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core.guest_types import DEFAULTS_FILE
 from kvorum.store import Edit, Store
 from kvorum.upgrade import (
     api_quirks,
     backup_heirs,
     backup_settings,
     failovers,
+    firewall_defaults,
     intent_logs,
     realm_verify,
     state_files,
+    zone_peers,
 )
 
 NodeStep = Callable[[Store, Path], None]
@@ -32,6 +35,8 @@ class StoreStep:
     """Yields a function for each transaction that is still needed. That function looks at the data again."""
     returns_in: tuple[str, ...] = ()
     """The files and folders in which the old form can appear while the daemon runs."""
+    returns_while_mixed: tuple[str, ...] = ()
+    """The same for busy folders, which count only while a node has the previous release."""
     after_last_node: bool = False
     """Whether the step waits until all nodes are upgraded, because the previous release needs the form."""
 
@@ -43,5 +48,11 @@ STORE_STEPS = (
     StoreStep(backup_heirs.changes),
     StoreStep(backup_settings.changes),
     StoreStep(realm_verify.changes),
+    StoreStep(
+        firewall_defaults.changes,
+        returns_while_mixed=firewall_defaults.FILES,
+    ),
+    StoreStep(firewall_defaults.last_changes, returns_in=(DEFAULTS_FILE,), after_last_node=True),
+    StoreStep(zone_peers.changes, returns_in=(zone_peers.FILE,)),
     StoreStep(api_quirks.changes, returns_in=(api_quirks.FILE,), after_last_node=True),
 )

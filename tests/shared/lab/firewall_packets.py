@@ -591,6 +591,77 @@ async def daemon() -> None:
         await soon(lambda: not list((paths.state / "firewall").iterdir()), "nothing stays for the boot")
 
 
+async def defaults() -> None:
+    """A guest's switch suffices, and an upgrade cuts nothing off until its openings are closed."""
+    from unittest.mock import AsyncMock
+
+    from memory_store import MemoryStore
+
+    from kvorum.firewall import stored
+    from kvorum.firewall.loader import Loader
+    from kvorum.firewall.plan import ports_of
+    from kvorum.guests.vm_config import VmConfig
+    from kvorum.problems import openings
+    from kvorum.store import Edit, edit_files
+    from kvorum.upgrade.service import Upgrade
+
+    (world, cards), on = bridge_with_cards(), "[OPTIONS]\nenable: 1\n"
+    quiet_pair("eth0", "provider", MACS[0])
+    run("ip address add 192.88.99.1/24 dev eth0; ip route add default dev eth0")  # retired by RFC 7526
+    provider, node = wire("provider"), roomy(socket.socket(socket.AF_INET, socket.SOCK_RAW, TCP))
+
+    def passes(sender: socket.socket, receiver: socket.socket, mac: str, packet: Packet) -> bool:
+        sender.send(frame(datagram(packet, number := next(NUMBERS)), WORLD_MAC, mac))
+        return tag(number) in b"".join(received([receiver]))
+
+    def open_cards(protocol: int = TCP, source_port: int = 0, port: int = 22) -> list[int]:
+        ends = ip_address("203.0.113.5"), ip_address("192.0.2.1")
+        packet = Packet(4, protocol, *ends, source_port or 1024 + next(NUMBERS), port)
+        return [n for n in (0, 1) if passes(world, cards[n], MACS[n], packet)]
+
+    def admits_neighbour() -> bool:
+        ends = ip_address("192.88.99.66"), ip_address("192.88.99.1")
+        return passes(provider, node, MACS[0], Packet(4, TCP, *ends, 1024 + next(NUMBERS), 22))
+
+    async def running(store: MemoryStore, *options: str) -> Loader:
+        text = "".join(f"net{n}: virtio={MACS[n]},bridge=vmbr0{options[n]}\n" for n in (0, 1))
+        await store.write("nodes/n1/qemu-server/100.conf", text)
+        paths = Paths.under(Path(tempfile.mkdtemp(dir=FOLDER)))
+        loader = Loader(store, paths, Kernel(paths), AsyncMock(), list, lambda: None)
+        for port in ports_of(VmConfig.parse(100, text)):
+            await loader.admit(port)
+        return loader
+
+    loader = await running(store := MemoryStore(), "", ",firewall=0")
+    assert open_cards() == [0, 1]
+    await store.write("firewall/100.fw", on)
+    await loader.sync()
+    assert open_cards() == [1] and open_cards(UDP, 67, 68) == [0, 1] and admits_neighbour()
+    await store.write("firewall/cluster.fw", on)
+    await loader.sync()
+    assert open_cards() == [1] and admits_neighbour(), "only the nodes' rules await their confirmation"
+    await store.write(stored.CONSENT_FILE, stored.GIVEN)
+    await loader.sync()
+    assert open_cards() == [1] and not admits_neighbour()
+    await store.write("firewall/cluster.fw", "[OPTIONS]\nenable: 0\n")
+    await loader.sync()
+    assert open_cards() == [0, 1] and admits_neighbour()
+
+    loader = await running(store := MemoryStore(), ",firewall=1", "")
+    old = {"firewall/100.fw": on, "firewall/cluster.fw": on, stored.CONSENT_FILE: stored.GIVEN}
+    for path, text in old.items():
+        await store.write(path, text)
+    await Upgrade(store, Path(FOLDER)).migrate_store()
+    await loader.sync()
+    assert open_cards() == [1] and admits_neighbour()
+    ids = openings.listed(Edit(store))
+    assert len(ids) == 2, ids
+    for id in ids:
+        await edit_files(store, lambda edit, id=id: openings.close(edit, id), who="root@pam")
+    await loader.sync()
+    assert open_cards() == [] and not admits_neighbour()
+
+
 if __name__ == "__main__":
     for scenario, *arguments in (word.split(":") for word in sys.argv[1:]):
         new_namespace()

@@ -47,6 +47,6 @@ def dropping_everything(
         assert not page_answers(cluster, nodes[-1])
         yield
     finally:
-        cluster.run_ok("n1", "sh", "-c", "rm -f /etc/pve/firewall/cluster.fw /etc/pve/firewall/consent")
+        cluster.run_ok("n1", "sh", "-c", "rm -f /etc/pve/firewall/*.fw /etc/pve/firewall/consent")
         for node in nodes:
             cluster.until(node, "! nft list tables | grep -qw kvorum")

@@ -11,6 +11,7 @@ import ctypes
 import errno
 import itertools
 import os
+import re
 import socket
 import struct
 import subprocess
@@ -30,16 +31,17 @@ from kvorum.firewall.last_good import Chooser, Texts
 from kvorum.network import kernel
 from kvorum.network.links import tap, vlan
 from kvorum.network.links.nic import Nic
-from kvorum.network.vnets import config, model, stored
+from kvorum.network.vnets import config, model, stored, values
 from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.ipam import Lease, Leases
-from kvorum.sdn import host, plan
+from kvorum.sdn import checks, host, plan
 from kvorum.sdn.kernel import Kernel
 from kvorum.sdn.links import occupied
 
 NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
 LIBC = ctypes.CDLL(None, use_errno=True)
 ROUTER, OUTSIDE, MOVING = "198.18.10.201", "198.18.20.1", "198.18.10.77"
+MANUAL = Path("/opt/networks.md")
 PASSES_S, BLOCKED_S = 20.0, 0.15
 """How long a packet may take if it should arrive, and how long one that should not is waited for."""
 
@@ -483,6 +485,54 @@ def fitting(folder: Path) -> None:
             n.run("cd /proc/sys/net/ipv6/conf; cat lab/disable_ipv6 vxlan_lab/disable_ipv6") for n in (n1, n2)
         ]
         assert off == ["1\n1\n"] * 2, "a larger MTU gives no node an IPv6 address among the guests"
+
+
+def rented(folder: Path) -> None:
+    """Between public addresses, a network needs the manual's WireGuard link. ``MANUAL`` has that page."""
+    site, public = Site(folder), {"n1": "192.88.99.1", "n2": "192.88.99.2"}  # retired by RFC 7526
+    for name, node in site.nodes.items():
+        node.run(f"ip address add {public[name]}/24 dev eth0")
+    site.router.run("ip address add 192.88.99.201/24 dev sw")
+    site.tunnels = public
+    zone, *rest = private("lab", 0)
+    site.apply((zone, *rest))
+    assert "lab" in site.nodes["n1"].run("ip link") and "lab" not in site.nodes["n2"].run("ip link")
+    assert not any(node.run("ip link show type vxlan") for node in site.nodes.values())
+
+    blocks = dict(re.findall(r"```(sh|ini)\n(.*?)```", MANUAL.read_text(), re.DOTALL))
+    homes = {name: folder / f"wireguard-{name}" for name in site.nodes}
+    keys = {
+        name: run(f"mkdir {home}\n" + blocks["sh"].replace("/etc/wireguard", str(home))).strip()
+        for name, home in homes.items()
+    }
+    for name, other in (("n1", "n2"), ("n2", "n1")):
+        text = blocks["ini"].replace("0.1/24", f"0.{name[1]}/24").replace("0.2/32", f"0.{other[1]}/32")
+        text = text.replace("PUBLIC-KEY-OF-N2", keys[other]).replace("PUBLIC-ADDRESS-OF-N2", public[other])
+        (homes[name] / "wg0.conf").write_text(text.replace("/etc/wireguard", str(homes[name])))
+        site.nodes[name].run(f"wg-quick up {homes[name]}/wg0.conf >&2")  # as its unit does
+    (peers,) = re.findall(r"--peers (\S+)", MANUAL.read_text())
+    with site.nodes["n1"].with_sysfs():
+        mtu = checks.fitting_mtu([host.read(kernel.read(), public["n1"])], values.peers(peers))
+    site.apply((private("lab", 0, mtu=mtu)[0] + f"\tpeers {peers}\n", *rest))
+    one, two = site.guest("n1", 100, "lab", "10.7.0.100"), site.guest("n2", 101, "lab", "10.7.0.101")
+    with site.nodes["n1"].open(socket.SOCK_RAW, socket.AF_PACKET) as wire:
+        wire.bind(("eth0", 3))  # ETH_P_ALL
+        assert seen_as(two, "10.7.0.100", 80, one) == "10.7.0.101"
+        wire.setblocking(False)
+        frames = []
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                frames.append(wire.recv(2000))
+    assert sum(map(len, frames)) > 16000 and not any(bytes(100) in each for each in frames), "encrypted"
+    assert seen_as(two, OUTSIDE, 80, site.router) == "198.18.10.1"
+
+    site.nodes["n1"].run("for each in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$each; done")
+    site.router.run(f"ip address add 10.99.0.2/32 dev sw; ip route add {public['n1']} dev sw src 10.99.0.2")
+    with one.listen(7000, socket.SOCK_DGRAM) as receiver:
+        _tunnel(site.router, public["n1"], 7, "10.7.0.255")
+        assert not arrives(receiver, BLOCKED_S), "a peer's address counts only on the encrypted link"
+        _tunnel(site.nodes["n2"], "10.99.0.1", 7, "10.7.0.255")
+        assert arrives(receiver)
 
 
 def zones(folder: Path) -> None:

@@ -69,9 +69,7 @@ def test_a_node_joins_boots_and_is_opened_without_quorum_while_everything_is_dro
 
 def test_the_switch_for_one_guest_leaves_its_node_open(make_lab) -> None:
     cluster = Cluster(make_lab(Plan(1)))
-    cluster.run_ok("n1", "qm", "create", "100", "--net0", "virtio,bridge=vmbr0,firewall=1")
+    cluster.run_ok("n1", "qm", "create", "100", "--net0", "virtio,bridge=vmbr0")
     cluster.run_ok("n1", "pvesh", "set", "/nodes/n1/qemu/100/firewall/options", "--enable", "1")
-    switch = ("--enable", "1", "--kvorum-only-guest", "100")
-    cluster.run_ok("n1", "pvesh", "set", "/cluster/firewall/options", *switch)
     cluster.until("n1", "pve-firewall simulate --to vm100 --dport 22 | grep -q 'ACTION: DROP'")
     assert "host-IN" not in cluster.run_ok("n1", "nft", "list", "ruleset")

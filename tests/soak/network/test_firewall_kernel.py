@@ -60,3 +60,7 @@ def test_debians_nft_takes_the_rules_of_a_node_and_of_a_new_card(real_kernel: Vm
 
 def test_neither_a_reject_nor_refused_rules_disturb_another_guest(real_kernel: Vm) -> None:
     real_kernel.python(SCRIPT.read_text(), "rejections", timeout_s=900)
+
+
+def test_a_guests_switch_suffices_and_an_upgrade_cuts_nothing_off(real_kernel: Vm) -> None:
+    real_kernel.python(SCRIPT.read_text(), "defaults", timeout_s=900)

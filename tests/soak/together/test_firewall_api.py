@@ -323,6 +323,7 @@ async def test_a_guests_status_has_the_three_switches(three_nodes: ThreeNodes) -
     await write("nodes/n1/qemu-server/100.conf", "net0: virtio=BC:24:11:00:00:01,firewall=1\n")
     card = "name=eth{0},bridge=vmbr0,hwaddr=BC:24:11:00:01:0{0},firewall={0}"
     await write("nodes/n1/lxc/200.conf", "".join(f"net{n}: {card.format(n)}\n" for n in (0, 1)))
+    await write(CLUSTER_FILE, "[OPTIONS]\nenable: 0\n")
     status = await call("GET", f"/kvorum{VM}/status")
     assert (status["cluster"], status["enabled"]) == ("off", 0)
     assert status["cards"] == [{"key": "net0", "filter": "no-bridge"}]
@@ -330,7 +331,7 @@ async def test_a_guests_status_has_the_three_switches(three_nodes: ThreeNodes) -
     await write(CLUSTER_FILE, ON)
     await until(lambda: stored.is_armed(three_nodes.store))
     await write(stored.CONSENT_FILE, stored.AWAITED)
-    assert (await call("GET", f"/kvorum{CT}/status"))["cluster"] == "unconfirmed"
+    assert (await call("GET", f"/kvorum{CT}/status"))["cluster"] == "on"
     for place in (DC, CT):
         await call("PUT", f"{place}/options", {"enable": 1})
     assert (await call("GET", f"/kvorum{CT}/status"))["enabled"]

@@ -37,11 +37,15 @@ async def test_the_api_explains_and_shows_a_tenant_only_its_own(three_nodes: Thr
     async def ask(base: str, user: str = "root@pam", **question: Any) -> str:
         return decision(await call("GET", f"{base}/explain", question, on="n2", user=user)).split("; but")[0]
 
-    await store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\nnet1: virtio,bridge=vmbr0\n")
+    await store.write(
+        "nodes/n1/qemu-server/100.conf", f"net0: {CARD}\nnet1: virtio,bridge=vmbr0,firewall=0\n"
+    )
     await store.write("nodes/n1/lxc/200.conf", "net0: name=eth0,bridge=vmbr0,firewall=1,ip=192.0.2.9/24\n")
     await store.write("firewall/cluster.fw", "[group web]\nIN Web(ACCEPT)\n[RULES]\nIN REJECT -p icmp\n")
     await store.write("firewall/100.fw", f"{ON}[RULES]\nIN DROP -dest 192.0.2.9\nGROUP web\n")
     await store.write("firewall/200.fw", f"{ON}[RULES]\nIN DROP -dest 192.0.2.9\nGROUP web\n")
+    assert await ask(VM, dport="22") == "DROP: no rule matches, so the policy decides"
+    await call("PUT", "/cluster/firewall/options", {"enable": 0})
     assert await ask(VM, dport="22") == "ACCEPT: the cluster's firewall is off"
     await call("PUT", "/cluster/firewall/options", {"enable": 1})
     await call("POST", "/access/users", {"userid": "anna@pve"})
@@ -52,7 +56,7 @@ async def test_the_api_explains_and_shows_a_tenant_only_its_own(three_nodes: Thr
     assert await ask(VM, "anna@pve", dport="443") == by_group.format("")
     assert await ask(CT, dport="443") == "DROP: rule 0 of the guest (IN DROP -dest 192.0.2.9)"
     assert await ask(VM, source="2001:db8::1", dport="22") == "DROP: no rule matches, so the policy decides"
-    assert await ask(VM, iface="net1") == "ACCEPT: the card does not have firewall=1"
+    assert await ask(VM, iface="net1") == "ACCEPT: the card has firewall=0"
     assert (await ask("/kvorum/nodes/n3/firewall", source="203.0.113.9", proto="icmp")).startswith(
         "REJECT: rule 0"
     )
@@ -91,7 +95,7 @@ async def test_a_card_gets_its_rules_at_a_start_a_hot_plug_and_a_migration(three
     await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
     await three_nodes.call("PUT", "/nodes/n1/qemu/100/config", {"net1": CARD.replace("01", "02")})
     await three_nodes.call("PUT", "/nodes/n1/qemu/100/config", {"net0": CARD.replace("=1", "=0")})
-    assert [port.name for port in source.ports(100)] == ["tap100i1"]
+    assert [port.name for port in source.ports(100) if port.has_firewall] == ["tap100i1"]
 
     migrate = ("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
     target.admit = AsyncMock(side_effect=GuestError("no rules"))
@@ -99,7 +103,7 @@ async def test_a_card_gets_its_rules_at_a_start_a_hot_plug_and_a_migration(three
         await three_nodes.run(*migrate)
     del target.admit
     await three_nodes.run(*migrate)
-    assert [port.name for port in target.ports(100)] == ["tap100i1"]
+    assert [port.name for port in target.ports(100) if port.has_firewall] == ["tap100i1"]
     assert source.hand_over.await_args.args[:2] == (100, "n2")
 
 
@@ -172,21 +176,18 @@ async def test_a_guest_sees_no_packets_of_a_former_guest_with_its_id(three_nodes
     assert len(await three_nodes.call("GET", "/nodes/n1/firewall/log")) == 2
 
 
-async def test_blocked_dhcp_is_a_warning_and_a_problem(three_nodes: ThreeNodes) -> None:
-    async def reports(base: str, **values: object) -> tuple[bool, bool]:
-        said, path = list[str](), f"{base.removeprefix('/kvorum')}/options"
-        await three_nodes.answer(Identity("root@pam"), "PUT", path, values, warnings=said)
+async def test_blocked_dhcp_is_a_problem(three_nodes: ThreeNodes) -> None:
+    async def reports(base: str, **values: object) -> bool:
+        await three_nodes.call("PUT", f"{base.removeprefix('/kvorum')}/options", values)
         await three_nodes["n1"].service(Loader).sync()
         codes = [row["code"] for row in await three_nodes.call("POST", "/cluster/problems")]
-        return "blocks DHCP on net0" in "".join(said), "firewall-dhcp" in codes
+        return "firewall-dhcp" in codes
 
     await three_nodes.store.write("nodes/n1/qemu-server/100.conf", f"net0: {CARD}\n")
     await three_nodes.store.write("nodes/n1/lxc/200.conf", "net0: name=eth0,firewall=1,ip=dhcp\n")
     await three_nodes.call("PUT", "/cluster/firewall/options", {"enable": 1})
-    assert await reports(VM, enable=1) == (True, False)
-    assert await reports(VM, enable=1, dhcp=0) == (False, False)
-    assert await reports(CT, enable=1) == (True, True)
-    assert await reports(CT, dhcp=1) == (False, False)
+    assert not await reports(VM, enable=1, dhcp=0) and not await reports(CT, enable=1)
+    assert await reports(CT, dhcp=0)
 
 
 async def test_a_guests_rules_have_a_limit_and_no_file_is_parsed_in_the_event_loop(

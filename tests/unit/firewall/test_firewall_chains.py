@@ -282,9 +282,11 @@ def test_lists_do_not_multiply_and_cards_share_their_sets(length: int) -> None:
     ],
 )
 def test_rules_that_stop_a_cards_dhcp_are_found(addresses: str, rest: str, is_blocked: bool) -> None:
-    chosen = files(guest=ON + rest)
+    chosen = files(guest=ON + "dhcp: 0\n" * ("dhcp:" not in rest) + rest)
     for config in (
-        ContainerConfig.parse(100, f"net0: name=eth0,firewall=1,{addresses}\nnet1: name=eth1,ip=dhcp\n"),
+        ContainerConfig.parse(
+            100, f"net0: name=eth0,firewall=1,{addresses}\nnet1: name=eth1,ip=dhcp,firewall=0\n"
+        ),
         VmConfig.parse(100, f"ipconfig0: {addresses}\nnet0: virtio,firewall=1\nnet1: virtio,firewall=1\n"),
     ):
         assert [*dhcp.blocked_cards(chosen.cluster, chosen.guests[100], config)] == ["net0"] * is_blocked

@@ -69,17 +69,25 @@ async def until(condition: Callable[[], object]) -> None:
 
 async def test_a_node_without_a_firewall_never_asks_the_kernel(node: Node, tmp_path: Path) -> None:
     async with node.loader.running():
-        await node.store.write("firewall/100.fw", ON)
+        await node.store.write("firewall/100.fw", "[RULES]\nIN DROP\n")
         await node.loader.admit(FILTERED)
         await node.loader.hand_over(100, "n2", print)
     assert node.kernel.mock_calls == node.peers.mock_calls == list(tmp_path.iterdir()) == []
 
 
-async def test_unconfirmed_files_load_nothing(node: Node) -> None:
-    await node.switch_on()
-    await node.store.write(stored.CONSENT_FILE, stored.AWAITED)
-    await node.loader.admit(FILTERED)
-    assert node.loader.state is State.OFF and not node.kernel.load.called
+@pytest.mark.parametrize(
+    ("cluster", "consent", "is_guest_filtered", "is_node_filtered"),
+    [("", "", True, False), (ON, stored.AWAITED, True, False), (ON, stored.GIVEN, True, True),
+     ("[OPTIONS]\nenable: 0\n", stored.GIVEN, False, False)],
+)  # fmt: skip
+async def test_a_guests_switch_suffices_and_only_the_nodes_await_consent(
+    node: Node, cluster: str, consent: str, is_guest_filtered: bool, is_node_filtered: bool
+) -> None:
+    for name, text in (("100.fw", ON), ("cluster.fw", cluster), ("consent", consent)):
+        await node.store.write(f"firewall/{name}", text)
+    await node.loader.admit(tap_port(100, "net0", Nic.parse("virtio=BC:24:11:00:00:01,bridge=vmbr0")))
+    script = "".join(call.args[0] for call in node.kernel.load.call_args_list)
+    assert ("tap100i0" in script, "host-IN" in script) == (is_guest_filtered, is_node_filtered)
 
 
 async def test_a_card_is_only_admitted_with_its_rules(node: Node) -> None:
@@ -166,7 +174,7 @@ async def test_the_last_good_rules_outlive_the_daemon_and_an_empty_store(node: N
 
 
 def test_a_running_guest_whose_configuration_is_lost_stays_filtered() -> None:
-    configs = [VmConfig.parse(100, ""), VmConfig.parse(101, "net0: virtio,bridge=vmbr0\n")]
+    configs = [VmConfig.parse(100, ""), VmConfig.parse(101, "net0: virtio,bridge=vmbr0,firewall=0\n")]
     ports = running_ports(configs, ["eth0", "tap100i2", "tap101i0", "tap102i0"])
     assert [(port.vmid, port.key) for port in ports if port.has_firewall] == [(100, "net2")]
 

@@ -142,7 +142,10 @@ async def test_the_ip_filter_follows_a_cards_lease(node: Node) -> None:
 
 
 def test_a_vm_in_a_network_with_dhcp_is_taken_to_need_it() -> None:
-    files, served = Chooser().choose(Texts(ON, "", {100: ON}), None, None), vnets.with_dhcp(NETWORKS)
+    files, served = (
+        Chooser().choose(Texts(ON, "", {100: f"{ON}dhcp: 0\n"}), None, None),
+        vnets.with_dhcp(NETWORKS),
+    )
     for text, cards in (
         (f"net0: {CARD}\n", ["net0"]),
         (f"net0: {CARD}\nipconfig0: ip=10.77.0.9/24\n", []),
@@ -301,7 +304,7 @@ def test_the_explanation_knows_private_networks_at_a_node(name: str, way, packet
 
 
 async def test_the_api_explains_isolation_while_the_firewall_is_off(node: Node, monkeypatch) -> None:
-    await node.write("firewall/cluster.fw", "")
+    await node.write("firewall/cluster.fw", "[OPTIONS]\nenable: 0\n")
     monkeypatch.setattr(in_force, "_ports", lambda *_: ("VM 100", [tap_port(100, "net0", Nic.parse(CARD))]))
     ctx = Mock(store=node.store, service=lambda _: node.loader)
     for dest, action, why in (("192.0.2.2", "DROP", "private-node"), (None, "ACCEPT", "off-cluster")):

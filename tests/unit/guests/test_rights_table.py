@@ -285,5 +285,20 @@ async def test_a_restore_removes_a_filter_only_with_the_right_to(tenants: Tenant
     rights |= {(f"/vms/{MINE}", "VM.Config.Network")} if may_change else set()
     log = await finish(await call(tenants, WAYS["overwrite with its own backup"], rights))
     kept = [tenants.store.read(rules) is not None, "keeps its present firewall rules" in log.text]
-    kept += ["firewall=1" in tenants.settings(MINE)[key] for key in ("net0", "net1")]
-    assert kept == [not may_change] * 4
+    kept += ["firewall=1" in tenants.settings(MINE)["net1"]]
+    assert kept == [not may_change] * 3 and "firewall=0" not in tenants.settings(MINE)["net0"]
+
+
+@pytest.mark.parametrize(
+    ("before", "sent", "after"),
+    [("", "", ""), (",firewall=0", "", ",firewall=0"), (",firewall=1", "", ""),
+     (",firewall=0", ",firewall=1", ",firewall=1")],
+)  # fmt: skip
+async def test_a_changed_card_keeps_its_mac_address_and_its_filter(
+    tenants: Tenants, before: str, sent: str, after: str
+) -> None:
+    card = "virtio=BC:24:11:00:00:01,bridge=vmbr0"
+    await tenants.node.manager.registry.edit(MINE, {"net0": card + before}, who="root@pam")
+    change = {"vmid": MINE, "net0": f"virtio,bridge=vmbr0,rate=20{sent}"}
+    await tenants.call("PUT /nodes/{node}/qemu/{vmid}/config", ALL, **change)
+    assert tenants.settings(MINE)["net0"] == f"{card}{after},rate=20"

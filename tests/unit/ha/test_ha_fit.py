@@ -111,7 +111,7 @@ POOR = msgspec.structs.replace(
     [
         (FILTERED, "it lacks nf_conntrack_bridge"),
         (FILTERED.replace(",bridge=vmbr1", ""), "can't be filtered without a bridge"),
-        (NIC.replace("\n", ",mtu=9000\n"), "larger than the MTU of bridge 'vmbr1'"),
+        (NIC.replace("\n", ",mtu=9000,firewall=0\n"), "larger than the MTU of bridge 'vmbr1'"),
         ("args: -name 'open\n", "No closing quotation"),
         ("vga: qxl\n", "has no SPICE"),
         ("machine: pc-i440fx-2.4\n", "has no 'pc-i440fx-2.4'"),
@@ -121,7 +121,7 @@ POOR = msgspec.structs.replace(
 )
 async def test_the_outlook_knows_what_a_start_would_refuse(pending: str, reason: str) -> None:
     cluster = Cluster()
-    await cluster.set_up(SHARED + NIC, dict.fromkeys(NODES, POOR))
+    await cluster.set_up(SHARED + NIC.replace("\n", ",firewall=0\n"), dict.fromkeys(NODES, POOR))
     prospects = Prospects(cluster)
     assert not prospects.failover_shortages()
     await cluster.write(config_path("n1", 100), f"{SHARED}{NIC}[PENDING]\n{pending}")

@@ -85,7 +85,7 @@ async def test_the_plan_names_each_container_that_will_not_start() -> None:
     plan = await new.start(STORE | texts)
     assert "the firewall rules of guests: 100, 202" in plan[Part.ADOPTED]
     assert new.text("firewall/cluster.fw") and new.text("firewall/consent") == "awaited\n"
-    assert "the firewall stays off until" in plan[Part.NOTE]
+    assert "the nodes stay unfiltered until" in plan[Part.NOTE]
     assert "containers: 200, 201, 202" in plan[Part.ADOPTED] and "CT 200" not in plan[Part.NOTE]
     for text in (
         "201.conf line 2: lxc.unknown",
@@ -95,6 +95,24 @@ async def test_the_plan_names_each_container_that_will_not_start() -> None:
         assert text in plan[Part.NOTE]
     with pytest.raises(Conflict, match="CT 200 is on hold"):
         Hold(new.store).check(Operation(Kind.START, 200, Origin.USER))
+
+
+@pytest.mark.parametrize("was_on", [0, 1])
+async def test_guests_stay_as_open_as_they_were_and_those_here_stay_filtered(was_on: int) -> None:
+    new, on = Cluster("n1"), "[OPTIONS]\nenable: 1\n"
+    await new.write({"nodes/n1/lxc/900.conf": "net0: name=eth0\n", "firewall/900.fw": on})
+    texts = {
+        "nodes/pve1/lxc/202.conf": "net0: name=eth0\nnet1: name=eth1,firewall=1\n[old]\nnet0: name=eth0\n",
+        "firewall/202.fw": on,
+        "firewall/cluster.fw": f"[OPTIONS]\nenable: {was_on}\n",
+    }
+    await new.start(STORE | texts)
+    assert new.text("nodes/n1/lxc/202.conf") == (
+        f"net0: name=eth0,firewall=0\nnet1: name=eth1,firewall={was_on}\n[old]\nnet0: name=eth0,firewall=0\n"
+    )
+    listed = [id for id in new.text("openings").split() if id.startswith("card:202")]
+    assert listed == ["card:202/net0", "card:202/net1"][: 2 - was_on]
+    assert "enable: 0" not in new.text("firewall/cluster.fw")
 
 
 async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_keys() -> None:

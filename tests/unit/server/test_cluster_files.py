@@ -89,6 +89,7 @@ priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/clu
 notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 priv/ceph/{name}.secret
 sdn/vnets.cfg sdn/subnets.cfg sdn/.lock mapping/removed vm-images.cfg priv/acme/{name} priv/acme/keys/{name}
+firewall/defaults
 firewall/consent firewall/trial.json priv/settings-key priv/settings-key.handed-out paused-after-restore
 sdn/controllers.cfg sdn/firewall/{name}.fw priv/sdn/fabrics.cfg priv/sdn/ipams.cfg priv/sdn/dns.cfg
 status.cfg priv/metricserver/{name}.pw priv/metricserver/{name}.headers virtual-guest/cpu-models.conf

@@ -116,6 +116,7 @@ TEMPLATES = "notification-templates/default/{name}.hbs"
 NOT_CHECKED = """
 sdn/.running-config sdn/gateways.json sdn/.lock sdn/pve-ipam-state.json sdn/controllers.cfg
 sdn/firewall/{name}.fw
+firewall/defaults
 firewall/consent firewall/trial.json selftest/{name}.json selftest-report.json
 corosync.conf priv/known_hosts priv/authorized_keys ceph.conf acknowledged-problems.json openings
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands

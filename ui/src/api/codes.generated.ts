@@ -122,7 +122,7 @@ export const PROBLEMS: Readonly<Partial<Record<string, Declared>>> = {
   "host-name-ambiguous": {"view": {"node": "shell"}},
   "host-name-changed": {"view": {"node": "shell"}},
   "host-name-unresolved": {"view": {"node": "shell"}},
-  "left-open": {"button": "closeOpenings"},
+  "left-open": {"view": {"datacenter": "firewall"}, "button": "closeOpenings"},
   "line-without-effect": {"view": {"guest": "summary", "storage": true, "node": "shell"}, "quotes": true},
   "link-down": {"view": {"datacenter": "cluster"}},
   "link-loss": {"view": {"datacenter": "cluster"}},

@@ -189,7 +189,7 @@ export async function switchCard(guest: GuestPlace, card: string, on: boolean): 
   const others = String(config[card])
     .split(",")
     .filter((part) => !part.startsWith("firewall="));
-  const value = [...others, ...(on ? ["firewall=1"] : [])].join();
+  const value = [...others, `firewall=${Number(on)}`].join();
   await setOptions(guest, { [card]: value, digest: config.digest });
 }
 

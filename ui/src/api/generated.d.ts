@@ -557,7 +557,6 @@ export interface Answers {
       policy_out?: string;
       enable: 0 | 1;
       policy_forward?: string;
-      filter_nodes?: 0 | 1;
       log_ratelimit?: string;
       ebtables?: 0 | 1;
       "kvorum-trouble"?: string;
@@ -2568,6 +2567,7 @@ export interface Answers {
       error?: string;
       version: number;
       cards: number;
+      "guests-only"?: 0 | 1;
       "outdated-files": Array<string>;
       "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;
@@ -2585,6 +2585,7 @@ export interface Answers {
       error?: string;
       version: number;
       cards: number;
+      "guests-only"?: 0 | 1;
       "outdated-files": Array<string>;
       "strict-files"?: Array<string>;
       "unfiltered-guests": Array<number>;

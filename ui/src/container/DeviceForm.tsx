@@ -232,11 +232,12 @@ function Card(props: Props) {
     bridge: proposed.bridge,
     ip: "dhcp",
   };
+  const firewall = before.firewall === "0" ? "0" : "1";
   const half = { isHalf: true };
   return (
     <Frame
       {...props}
-      initial={props.editedKey === undefined ? fresh : present}
+      initial={{ ...(props.editedKey === undefined ? fresh : present), firewall }}
       onEdit={(name, value) => name === "bridge" && setChosen(value)}
       fields={({ bridge, ip, ip6 }) => [
         { name: "name", label: f.cardName, isRequired: true, ...half },
@@ -259,7 +260,7 @@ function Card(props: Props) {
           ...(!isStatic(values.ip6) && { gw6: "" }),
           ...(isPrivate(values.bridge) && { tag: "" }),
           ...(managed && { "host-managed": "1" }),
-          firewall: flag(values.firewall),
+          firewall: values.firewall === firewall ? (before.firewall ?? "") : flag(values.firewall) || "0",
           link_down: flag(values.link_down),
         })
       }

@@ -104,7 +104,7 @@ function describeCard(value: string, t: Dictionary, c: ContainerText): string {
     tag && `VLAN ${tag}`,
     rate && `${rate} MB/s`,
     hwaddr,
-    firewall === "1" && t.tab.firewall,
+    firewall === "0" && t.hardware.unfiltered,
     link_down === "1" && t.hardware.unplugged,
   ]
     .filter(Boolean)

@@ -65,7 +65,6 @@ const DATACENTER_TABS: Partial<Record<ErrorCode, Tab<"datacenter">>> = {
   "storage-unavailable": "storage",
   "content-not-allowed": "storage",
   "no-space": "storage",
-  "firewall-affects-others": "firewall",
   "ha-cannot-move": "ha",
   "ha-group-in-use": "ha",
 };

@@ -131,15 +131,17 @@ export function ruleParameters(shown: Values, rule: Rule | undefined, count: num
   const { group, place, log, ...fields } = shown;
   const level = log !== "1" ? "" : logs(rule?.log) ? (rule?.log ?? "") : "info";
   const values = { ...fields, action: group ?? fields.action ?? "", log: level };
-  if (rule === undefined) return filled({ ...values, "kvorum-pos": place === "first" ? "0" : String(count) });
+  const enable = shown.enable === "0" ? "0" : "";
+  if (rule === undefined)
+    return filled({ ...values, enable, "kvorum-pos": place === "first" ? "0" : String(count) });
   return withDelete({ ...Object.fromEntries(MATCHES.map((name) => [name, ""])), ...values });
 }
 
 const POLICIES = { policy_in: "DROP", policy_out: "ACCEPT" };
 const DEFAULTS: Record<Level, Values> = {
-  cluster: { ...POLICIES, policy_forward: "ACCEPT", filter_nodes: "1" },
+  cluster: { ...POLICIES, policy_forward: "ACCEPT" },
   host: { ndp: "1", nosmurfs: "1" },
-  guest: { ...POLICIES, ndp: "1", macfilter: "1" },
+  guest: { ...POLICIES, dhcp: "1", ndp: "1", macfilter: "1" },
 };
 const LOG_OPTIONS = ["log_level_in", "log_level_out", "log_level_forward"];
 
@@ -170,7 +172,6 @@ export function optionsFields(level: Level, f: FirewallText): Fields {
   if (level === "cluster")
     return [
       ...policies,
-      check("filter_nodes"),
       { ...policy("policy_forward"), options: actionOptions(f).slice(0, 2), isRare: true },
       {
         name: "log_ratelimit",

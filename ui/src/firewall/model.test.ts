@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { GuestStatus, Rule } from "../api/firewall";
+import type { GuestStatus, NodeStatus, Rule } from "../api/firewall";
 import { enFirewall as f } from "../i18n/enFirewall";
 import { optionsForm, optionsParameters, ruleFields, ruleForm, ruleParameters } from "./forms";
 import { judgeGuest, judgeNodes, type NodeState } from "./model";
@@ -42,6 +42,13 @@ test.each<[NodeState[], "on" | "off", string, string]>([
   const judgement = judgeNodes(reports, cluster, f);
   expect(judgement.result).toBe(result);
   expect(judgement.sentences.join(" ")).toContain(reason);
+});
+
+test("a node that only filters its guests is not filtered", () => {
+  const status = { "guests-only": 1 } as NodeStatus;
+  expect(judgeNodes([{ node: "n1", state: "running", isEnabled: true, status }], "off", f).result).toBe(
+    "open",
+  );
 });
 
 test("a node whose own switch is off is not filtered", () => {

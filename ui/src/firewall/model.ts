@@ -34,10 +34,14 @@ const isUnknown = (state: NodeState) => state === "offline" || state === "silent
 export function judgeNodes(reports: readonly NodeReport[], cluster: Switch, f: FirewallText): Judgement {
   // With the firewall off, a node that does not answer is no news.
   const relevant = reports.filter(
-    ({ state }) => cluster === "on" || state === "running" || state === "failed",
+    ({ state, status }) =>
+      cluster === "on" || (state === "running" && !status?.["guests-only"]) || state === "failed",
   );
   if (relevant.length === 0)
-    return { result: cluster === "on" ? "unknown" : "open", sentences: clusterSentence(cluster, f) };
+    return {
+      result: cluster === "on" ? "unknown" : "open",
+      sentences: cluster === "off" ? [f.status.nodesOff] : clusterSentence(cluster, f),
+    };
   const kindOf = ({ state, isEnabled }: NodeReport) =>
     state === "running" && !isEnabled ? "disabled" : state;
   const kinds = [...new Set(relevant.map(kindOf))];

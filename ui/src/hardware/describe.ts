@@ -124,7 +124,7 @@ function describeNic(value: string, t: Dictionary): string {
     tag && `VLAN ${tag}`,
     rate && `${rate} MB/s`,
     ...Object.entries(rest).map(([key, option]) => `${key} ${option}`),
-    firewall === "1" && t.tab.firewall,
+    firewall === "0" && t.hardware.unfiltered,
     link_down === "1" && t.hardware.unplugged,
   ]
     .filter(Boolean)

@@ -201,8 +201,8 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         id="firewall"
         label={t.tab.firewall}
         description={t.hardware.firewallHint}
-        checked={nic.options.firewall === "1"}
-        onChange={(on) => set("firewall", on ? "1" : undefined)}
+        checked={nic.options.firewall !== "0"}
+        onChange={(on) => set("firewall", on ? "1" : "0")}
       />
       <CheckField
         id="link_down"

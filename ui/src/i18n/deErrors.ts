@@ -219,8 +219,6 @@ export const deErrors: ErrorText = {
     "old-connection": "Dafür ist eine neue Verbindung nötig. Versuchen Sie es erneut.",
     "firewall-cuts-access":
       "Nach dieser Änderung erreicht Ihre Adresse {address} Port {port} von {node} nicht mehr.",
-    "firewall-affects-others":
-      "Die Firewall des Rechenzentrums ist aus und würde auch Regeln für andere Gäste oder die Knoten in Kraft setzen. Prüfen Sie diese, und schalten Sie sie dort ein.",
     "firewall-on-trial":
       "Eine Firewall-Änderung von {user} wartet auf ihre Bestätigung. Versuchen Sie es in einer Minute erneut.",
     "firewall-trial-over":
@@ -230,8 +228,6 @@ export const deErrors: ErrorText = {
       "Die Firewall bleibt aus, weil der Fehler in Zeile {line} von {file} Sie aussperren könnte.",
     "firewall-too-many-rules":
       "Mit seinen Sicherheitsgruppen hätte der Gast {count} aktive Regeln, erlaubt sind {limit}. Fassen Sie Adressen in einem IP-Set zusammen, oder entfernen Sie Regeln.",
-    "firewall-blocks-dhcp":
-      "Die Firewall sperrt DHCP auf {cards}. Bezieht der Gast so seine Adresse, erlauben Sie DHCP in den Optionen der Firewall.",
     "firewall-file-strict":
       "{file} hat einen Fehler in Zeile {line}. Beheben Sie ihn: Auf einem Knoten ohne frühere fehlerfreie Regeln kann er Verkehr sperren.",
     "firewall-file-broken":

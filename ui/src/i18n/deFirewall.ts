@@ -47,6 +47,7 @@ export const deFirewall: FirewallText = {
       "no-kernel": (cards) =>
         `Der Kernel des Knotens kann ${cards} nicht filtern. Starten Sie Debians Kernel.`,
     },
+    nodesOff: "Die Firewall der Knoten ist aus.",
     guestOff: "Die Firewall des Gasts ist aus.",
     noCards: "Der Gast hat keine Netzwerkkarte.",
     blocked: (vmid, cause) =>
@@ -65,8 +66,8 @@ export const deFirewall: FirewallText = {
     card: (card) => `Karte ${card}`,
     onTitle: (name) => `Firewall einschalten: ${name}`,
     offTitle: (name) => `Firewall ausschalten: ${name}`,
-    onlyGuest:
-      "Dafür wird die Firewall des Rechenzentrums eingeschaltet. Die Knoten und alle anderen Gäste bleiben ungefiltert.",
+    allGuests:
+      "Die Firewall des Rechenzentrums ist für alle Gäste abgeschaltet. Das endet hiermit, also werden auch andere Gäste gefiltert, deren Schalter an ist. Die Knoten bleiben ungefiltert.",
     onText: {
       cluster:
         "Die Regeln gelten sofort für jeden Knoten und Gast, dessen eigene Schalter an sind. Die Knoten erreichen einander weiterhin. Falls Sie sich aussperren würden, werden Sie vorher gewarnt.",
@@ -152,7 +153,6 @@ export const deFirewall: FirewallText = {
   options: {
     policy_in: "Eingehend ohne Regel",
     policy_out: "Ausgehend ohne Regel",
-    filter_nodes: "Knoten standardmäßig filtern",
     policy_forward: "Geroutet ohne Regel",
     log_level_in: "Eingehende Pakete protokollieren, die keine Regel erlaubt",
     log_level_out: "Ausgehende Pakete protokollieren, die keine Regel erlaubt",

@@ -152,6 +152,7 @@ export const deGuest: Shape<typeof enGuest> = {
     macMade: "automatisch",
     vlan: "VLAN",
     rate: "Limit (MB/s)",
+    unfiltered: "ungefiltert",
     firewallHint: "Die Regeln im Tab Firewall gelten für diese Karte.",
     cableOut: "Kabel gezogen",
   },

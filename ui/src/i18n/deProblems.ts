@@ -332,7 +332,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-immovable":
       "{guest} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|Lösen Sie, was den Gast an seinen Knoten bindet, oder fahren Sie ihn für die Wartung herunter.",
     "firewall-unconfirmed":
-      "Die Firewall ist aus, obwohl cluster.fw sie einschaltet: Niemand hat diese Regeln bisher bestätigt.|Prüfen Sie die Regeln, und schalten Sie die Firewall dann ein oder aus.",
+      "Die Knoten werden nicht gefiltert, obwohl cluster.fw das einschaltet: Niemand hat diese Regeln bestätigt.|Prüfen Sie die Regeln, und schalten Sie die Firewall dann ein oder aus.",
     "firewall-outdated":
       "Knoten {node} behält die letzte fehlerfreie Fassung von {files}. Spätere Änderungen wirken nicht.|Korrigieren Sie die Zeile, die der Eintrag der Datei in dieser Liste nennt.",
     "firewall-strict":
@@ -521,6 +521,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} hat eine eigene Schnittstelle {network}.|Benennen Sie die Schnittstelle oder das Netzwerk um.",
     "network-lacks-bridge":
       "Auf {node} fehlt die Bridge {bridge}.|Legen Sie sie an, oder beschränken Sie die Zone {zone} auf andere Knoten.",
+    "network-exposed":
+      "Es würde unverschlüsselt durch das Internet laufen.|Verbinden Sie die Knoten mit WireGuard, und nennen Sie deren Adressen dort als 'peers' des Netzwerks.",
     "network-mtu":
       "{link} hat die MTU {mtu}, das Netzwerk braucht aber {needed}.|Erhöhen Sie die MTU von {link}, oder senken Sie die des Netzwerks.",
     "network-overlaps":

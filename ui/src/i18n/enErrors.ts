@@ -178,8 +178,6 @@ export const enErrors = {
     "old-connection": "This needs a new connection. Try again.",
     "firewall-cuts-access":
       "After this change, your address {address} could no longer reach port {port} of {node}.",
-    "firewall-affects-others":
-      "The datacenter's firewall is off, and would also put rules for other guests or for the nodes in force. Check them, and turn it on there.",
     "firewall-on-trial":
       "A change of the firewall by {user} waits for its confirmation. Try again in a minute.",
     "firewall-trial-over": "No change waits for a confirmation. It may have been undone.",
@@ -188,8 +186,6 @@ export const enErrors = {
       "The firewall stays off, because the error in line {line} of {file} could lock you out.",
     "firewall-too-many-rules":
       "With its security groups, the guest would have {count} enabled rules, and may have {limit}. Put addresses into an IP set, or remove rules.",
-    "firewall-blocks-dhcp":
-      "The firewall blocks DHCP on {cards}. If the guest gets its address that way, allow DHCP in the firewall's options.",
     "firewall-file-strict":
       "{file} has an error in line {line}. Mend it: on a node without last good rules, it may block traffic.",
     "firewall-file-broken":

@@ -37,6 +37,7 @@ export const enFirewall = {
       "no-bridge": (cards: string) => `Without a bridge, ${cards} can't be filtered.`,
       "no-kernel": (cards: string) => `The node's kernel can't filter ${cards}. Boot Debian's kernel.`,
     },
+    nodesOff: "The nodes' firewall is off.",
     guestOff: "The guest's firewall is off.",
     noCards: "The guest has no network card.",
     blocked: (vmid: number, cause: string) =>
@@ -55,8 +56,8 @@ export const enFirewall = {
     card: (card: string) => `Card ${card}`,
     onTitle: (name: string) => `Turn on the firewall: ${name}`,
     offTitle: (name: string) => `Turn off the firewall: ${name}`,
-    onlyGuest:
-      "The datacenter's firewall is turned on for this. The nodes and all other guests stay unfiltered.",
+    allGuests:
+      "The datacenter's firewall is turned off for all guests. This ends that, so other guests whose switches are on are filtered too. The nodes stay unfiltered.",
     onText: {
       cluster:
         "The rules take effect at once for each node and guest whose own switches are on. The nodes still reach each other. If you would lock yourself out, you are warned first.",
@@ -139,7 +140,6 @@ export const enFirewall = {
   options: {
     policy_in: "Incoming without a rule",
     policy_out: "Outgoing without a rule",
-    filter_nodes: "Filter nodes by default",
     policy_forward: "Routed without a rule",
     log_level_in: "Log incoming packets that no rule allows",
     log_level_out: "Log outgoing packets that no rule allows",

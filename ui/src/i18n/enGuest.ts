@@ -148,6 +148,7 @@ export const enGuest = {
     macMade: "automatic",
     vlan: "VLAN",
     rate: "Limit (MB/s)",
+    unfiltered: "unfiltered",
     firewallHint: "The rules of the tab Firewall apply to this card.",
     cableOut: "Cable unplugged",
   },

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from kvorum.backup.errors import BackupError
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
+from kvorum.guests.firewall import from_backup
 from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.cloud import INSTANCE_KEY
 from kvorum.guests.vm_config.layout import moved_in
@@ -127,12 +128,13 @@ def plan_of(
         settings["smbios1"] = re.sub(r"(?<=uuid=)[0-9a-fA-F-]{36}", str(uuid.uuid4()), settings["smbios1"])
     if notes := _notes(config):
         settings["description"] = notes
+    rules, cards, unfiltered = from_backup(configs.get(FIREWALL, ""), settings)
+    settings |= cards
+    warnings += unfiltered
     settings |= changes or {}
     settings |= _renewed_nics(config, settings, unique, mac_prefix)
     warnings += _bridge_warnings(vmid, VmConfig.parse(vmid, "").edit(settings), resources)
-    return Plan(
-        settings, disks, cloudinit, configs.get(FIREWALL, ""), tuple(warnings), passwords, config.template
-    )
+    return Plan(settings, disks, cloudinit, rules, tuple(warnings), passwords, config.template)
 
 
 def _is_foreign(config: VmConfig, devices: Mapping[str, int]) -> bool:

@@ -41,6 +41,7 @@ from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig, Mount
+from kvorum.guests.firewall import for_backup
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.disk_faults import known_damage
@@ -332,7 +333,7 @@ class GuestBackups:
         else:
             configs = {CONFIG: self._config_text(point.config, devices)}
         if firewall is not None:
-            configs[FIREWALL if CONFIG in configs else backups.FIREWALL] = firewall.text
+            configs[FIREWALL if CONFIG in configs else backups.FIREWALL] = for_backup(firewall.text)
         return configs, [
             PackedDisk(
                 device=devices[key],

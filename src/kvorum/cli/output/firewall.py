@@ -35,7 +35,7 @@ _REASONS = {
     "off-cluster": "the cluster's firewall is off",
     "off-node": "the node's firewall is off",
     "off-guest": "the guest's firewall is off",
-    "off-card": "the card does not have firewall=1",
+    "off-card": "the card has firewall=0",
     "no-rules": "nothing filters this direction",
 }
 
@@ -70,6 +70,7 @@ def status(answer: object, presentation: Presentation) -> str:
     is_behind = row["state"] == "failed" or row["outdated-files"] or "refused-guests" in row
     pending = " (pending changes)" if is_behind else ""
     lines = [f"Status: {'disabled' if row['state'] == 'off' else 'enabled'}/{service}{pending}"]
+    lines += ["Only guests are filtered, and not the node itself."] if row.get("guests-only") else []
     lines += [f"The newest rules can't be loaded: {row['error']}"] if "error" in row else []
     lines += [f"{path} has an error, so its last good version counts." for path in row["outdated-files"]]
     lines += [

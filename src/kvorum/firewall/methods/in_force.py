@@ -111,6 +111,7 @@ FirewallStatus = TypedDict(
         "error": NotRequired[str],
         "version": int,
         "cards": int,
+        "guests-only": NotRequired[bool],
         "outdated-files": list[str],
         "strict-files": NotRequired[list[str]],
         "unfiltered-guests": list[int],
@@ -251,7 +252,9 @@ async def status(ctx: Context, p: NodePath) -> FirewallStatus:
     if ctx.allowed("/", "Sys.Audit"):
         row["servers"] = list(map(str, found.needs.servers))
     if network := await in_worker(lambda: loader.local_network(found)):
-        row["local-network"] = str(network)
+        row["local-network"] = ",".join(map(str, network))
+    if loader.files and not loader.plan.node:
+        row["guests-only"] = True
     if loader.files and (strict := loader.files.strict):
         row["strict-files"] = list(strict)
     if loader.error:
@@ -272,12 +275,10 @@ async def guest_status(ctx: Context, p: GuestPath) -> GuestFirewallStatus:
     await loader.sync()
     files = loader.files
     guest = await in_worker(lambda: (files.guests.get(p.vmid) if files else None) or own.resolved(read))
-    is_waiting = not stored.is_armed(ctx.store) and await in_worker(
-        lambda: stored.enables(read(CLUSTER_FILE))
-    )
+    is_off = files is None and await in_worker(lambda: stored.cluster(read).is_off)
     row: GuestFirewallStatus = {
         "state": loader.state.value,
-        "cluster": "on" if files else "unconfirmed" if is_waiting else "off",
+        "cluster": "off" if is_off else "on",
         "enabled": guest.options.enable,
         "cards": [_card(loader, port) for port in _ports(ctx, p.vmid)[1]],
         "outdated-files": [path for path in (CLUSTER_FILE, own.path) if files and path in files.outdated],
@@ -370,7 +371,7 @@ async def _by_forward(ctx: Context, direction: Direction, way: isolated.Way) -> 
 async def _by_node_rules(ctx: Context, direction: Direction, packet: Packet) -> FirewallAnswer:
     loader = _loader(ctx)
     await loader.sync()
-    if (files := loader.files) is None:
+    if (files := loader.files) is None or not files.cluster.options.enable:
         return _unfiltered("off-cluster")
     chains = await in_worker(lambda: node_chains(files.cluster, files.host, loader.needs))
     if (chain := chains.get(direction)) is None:
@@ -392,8 +393,12 @@ async def explain_guest(ctx: Context, p: GuestQuestion) -> FirewallAnswer:
     packet = _packet(p, port)
     await loader.sync()
     files = loader.files
+
+    def is_off() -> bool:
+        return stored.cluster(stored.reader(ctx.store)).is_off
+
     if files is None or (guest := files.guests.get(p.vmid)) is None or not guest.options.enable:
-        answer = _unfiltered("off-guest" if files else "off-cluster")
+        answer = _unfiltered("off-cluster" if not files and await in_worker(is_off) else "off-guest")
     elif port is None or not port.has_firewall:
         answer = _unfiltered("off-card")
     else:
@@ -441,7 +446,7 @@ def _ports(ctx: Context, vmid: int) -> tuple[str, list[Port]]:
 
     manager = ctx.service(GuestManager)
     config = running.config if (running := manager.running(vmid)) else manager.registry.config(vmid)
-    return config.label, list(ports_of(config))
+    return config.label, [_loader(ctx).as_stored(port) for port in ports_of(config)]
 
 
 def _port(ctx: Context, p: GuestQuestion, known: vnets.Known) -> Port | None:

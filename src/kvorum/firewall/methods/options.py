@@ -7,18 +7,14 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.guest_types import DEFAULTS_FILE, OLD_DEFAULTS
 from kvorum.core.plain_text import stripped
-from kvorum.firewall import dhcp, edits, one_guest, options, rows, stored, vnets
+from kvorum.firewall import edits, options, rows, stored
 from kvorum.firewall.changes import refuse_enabling_errors
-from kvorum.firewall.document import Level
-from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.methods.places import CLUSTER, GUESTS, HOST, Call, WithDigest, at
-from kvorum.firewall.model import GuestFirewall, LogLevel
-from kvorum.guests.configs import parse_config
-from kvorum.interface import Boolean, Fields, NoParameters, TextList, Vmid
+from kvorum.firewall.model import LogLevel
+from kvorum.interface import Boolean, Fields, NoParameters, TextList
 from kvorum.interface.result_schema import TROUBLE
-from kvorum.network.vnets.stored import applied
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import shown
 
@@ -46,13 +42,11 @@ class ClusterChanges(_Policies):
     enable: int | None = Field(
         None,
         ge=0,
-        description="Switch the whole firewall on. This also confirms rules that wait for a confirmation.",
+        description="1 filters the nodes, and confirms their rules. 0 switches all filters off, also those "
+        "of guests. Without the option, only guests are filtered.",
     )
     policy_forward: Literal["ACCEPT", "DROP"] | None = Field(
         None, description="For routed packets without a rule; default ACCEPT."
-    )
-    filter_nodes: Boolean | None = Field(
-        None, description="Filter each node that has no 'enable' of its own, such as a new one; default 1."
     )
     log_ratelimit: str | None = Field(
         None, max_length=100, description="The limit for logs; default enable=1,rate=1/second,burst=5."
@@ -60,18 +54,9 @@ class ClusterChanges(_Policies):
     ebtables: Boolean | None = Field(None, description="Has no effect: Kvorum uses no ebtables.")
 
 
-class ClusterRequest(ClusterChanges):
-    only_guest: Vmid | None = Field(
-        None,
-        alias="kvorum-only-guest",
-        description="If 'enable' switches the firewall on, let it filter only this guest: switch "
-        "'filter_nodes' and each node off, and refuse if another guest is switched on.",
-    )
-
-
 class HostChanges(_Logging):
     enable: Boolean | None = Field(
-        None, description="Filter the node's own traffic; default: the cluster's 'filter_nodes'."
+        None, description="Filter the node's own traffic, if the cluster enables that; default 1."
     )
     log_level_forward: LogLevel | None = Field(
         None, description="Log the packets that 'policy_forward' stops."
@@ -99,8 +84,10 @@ class HostChanges(_Logging):
 
 
 class GuestChanges(_Policies, _Logging):
-    enable: Boolean | None = Field(None, description="Filter the network cards that have firewall=1.")
-    dhcp: Boolean | None = Field(None, description="Allow the guest to be a DHCP client.")
+    enable: Boolean | None = Field(
+        None, description="Filter the network cards, except those with firewall=0."
+    )
+    dhcp: Boolean | None = Field(None, description="Allow the guest to be a DHCP client; default 1.")
     radv: Boolean | None = Field(None, description="Allow the guest to send router advertisements.")
     macfilter: Boolean | None = Field(None, description="Allow only the card's MAC address; default 1.")
     ipfilter: Boolean | None = Field(None, description="Allow only the guest's known source addresses.")
@@ -148,32 +135,23 @@ def get_cluster_options(call: Call, p: NoParameters) -> ClusterRow:
 
 
 @at([CLUSTER], "PUT", "/options")
-async def set_cluster_options(call: Call, p: ClusterRequest) -> None:
+async def set_cluster_options(call: Call, p: ClusterChanges) -> None:
     """Set the firewall's options of the cluster."""
     if not p.enable:
-        await _set(call, p, lambda edit: _refuse_nodes_errors(edit, call))
+        await _set(call, p)
         return
 
     def arm(edit: Edit) -> None:
-        if p.only_guest is not None:
-            one_guest.spare_others(edit, call.target, p.only_guest)
         refuse_enabling_errors(edit, call.target)
-        _refuse_nodes_errors(edit, call)
         edit.update(stored.CONSENT_FILE, stored.GIVEN)
 
     await _set(call, p, arm)
 
 
-def _refuse_nodes_errors(edit: Edit, call: Call) -> None:
-    """Raise ``Conflict`` if ``filter_nodes`` switches a node on whose rules have an error."""
-    for host in (each for each in call.target.dependents if each.level is Level.HOST):
-        refuse_enabling_errors(edit, host)
-
-
 @at([HOST], "GET", "/options")
 def get_host_options(call: Call, p: NoParameters) -> HostRow:
     """Get the firewall's options of a node."""
-    return {**_row(call), "enable": call.target.resolved(call.read).options.enable}
+    return _row(call)
 
 
 @at([HOST], "PUT", "/options")
@@ -192,21 +170,10 @@ def get_guest_options(call: Call, p: NoParameters) -> GuestRow:
 async def set_guest_options(call: Call, p: GuestChanges) -> None:
     """Set the firewall's options of {owner}."""
     await _set(call, p)
-    config = call.ctx.store.read(call.ctx.store.guests().get(call.target.owner, ""))
-
-    def blocked() -> str:
-        guest = call.target.resolved(call.read)
-        if config is None or not isinstance(guest, GuestFirewall):
-            return ""
-        parsed = parse_config(int(call.target.owner), config.text, config.path, config.version)
-        served = vnets.with_dhcp(applied(call.ctx.store))
-        is_undecided = bool(p.enable) and "dhcp" not in options.read(call.document)[0]
-        return ", ".join(
-            dhcp.blocked_cards(stored.cluster(call.read), guest, parsed, served, or_unknown=is_undecided)
+    if p.enable and call.read(DEFAULTS_FILE) == OLD_DEFAULTS:
+        if "dhcp" not in options.read(call.document)[0]:  # the previous release would block DHCP
+            await _set(call, GuestChanges.model_validate({"dhcp": "1"}))
+        call.ctx.warnings.append(
+            "until all nodes are upgraded, only cards with firewall=1 are filtered, and only if the "
+            "cluster's firewall is enabled"
         )
-
-    if cards := await in_worker(blocked):
-        message = (
-            f"the firewall blocks DHCP on {cards}; if the guest gets its address that way, set 'dhcp' to 1"
-        )
-        call.ctx.warnings.append(CodedWarning(message, ErrorCode.FIREWALL_BLOCKS_DHCP.cause(cards=cards)))

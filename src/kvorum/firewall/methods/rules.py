@@ -25,7 +25,7 @@ _PORTS = "ports, ranges such as 80:85 and names from /etc/services, separated by
 
 
 class RuleFields(WithComment, WithDigest):
-    enable: int | None = Field(None, ge=0, description="Whether the rule is in force. A new rule needs 1.")
+    enable: int | None = Field(None, ge=0, description="Whether the rule is in force. A new rule is.")
     macro: str | None = Field(None, max_length=128, description="A macro, which sets protocols and ports.")
     iface: str | None = Field(None, max_length=20, description="A node's interface, or a card such as net0.")
     source: str | None = Field(None, max_length=512, description=f"The source: {_ADDRESSES}")
@@ -100,13 +100,11 @@ def get_rule(call: Call, p: Position) -> SingleRule:
 @at(_PLACES, "POST", "/rules")
 async def create_rule(call: Call, p: NewRule) -> None:
     """Add a firewall rule to {owner}."""
-    fields = {"enable": "0", **p.fields()}
+    fields = {"enable": "1", **p.fields()}
     pos = p.exact_pos or 0  # Ansible sends 'pos', but expects the rule on top, and moves it from there
     await call.change(lambda file, names: edits.add_rule(file, call.group, names, fields, pos, p.digest))
     if p.exact_pos is None and p.pos:
         call.ctx.warnings.append("the new rule is on top, because 'pos' is ignored; use 'kvorum-pos'")
-    if p.enable is None:
-        call.ctx.warnings.append("the new rule is disabled; set 'enable' to 1 to put it in force")
 
 
 @at(_PLACES, "PUT", "/rules/{pos}")

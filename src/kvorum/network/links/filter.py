@@ -13,7 +13,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import Signal
 from kvorum.network.links.nic import Nic
 
-UNFILTERED = "remove 'firewall=1' from the card to use it unfiltered"
+UNFILTERED = "give the card 'firewall=0' to use it unfiltered"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,7 @@ class Port:
 
     @property
     def has_firewall(self) -> bool:
-        """Whether the card has ``firewall=1``."""
+        """Whether its guest's firewall applies to the card. Only ``firewall=0`` prevents that."""
         return _has_firewall(self.nic)
 
     @property
@@ -72,7 +72,7 @@ class Filtering:
 
 
 def _has_firewall(nic: Nic) -> bool:
-    return property_string.boolean(nic.options.get("firewall", "0"))
+    return property_string.boolean(nic.options.get("firewall", "1"))
 
 
 class CardFilter(Protocol):

@@ -20,7 +20,10 @@ PRIVATE, ALLOW, ADDRESS = "kvorum-private", "kvorum-allow", "kvorum-address"
 RANGES = "dhcp-range"
 """The only option that may be repeated. ``Options`` has one line for each of its values."""
 _OURS = "kvorum"
-"""Marks a ``RUNNING`` file that Kvorum has written. A copy of Proxmox VE's file has no effect."""
+"""Marks a ``RUNNING`` file that Kvorum has written. A copy of Proxmox VE's file has no effect.
+
+Its value is 2 since zones need ``peers`` to span public addresses.
+"""
 
 Options: TypeAlias = Mapping[str, str]
 """The options of one entry, and its ``type``."""
@@ -171,7 +174,7 @@ def encode_running(entries: Entries, version: int) -> str:
         return {key: value.split("\n") if key == RANGES else value for key, value in options.items()}
 
     kinds = {f"{kind}s": {"ids": {id: fields(each) for id, each in entries[kind].items()}} for kind in Kind}
-    return json.dumps({_OURS: 1, "version": version, **kinds}, sort_keys=True) + "\n"
+    return json.dumps({_OURS: 2, "version": version, **kinds}, sort_keys=True) + "\n"
 
 
 def decode_running(text: str) -> tuple[Entries, int]:

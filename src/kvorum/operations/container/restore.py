@@ -14,6 +14,7 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import replaced_disks
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.firewall import from_backup
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, TaskLog, Work
@@ -112,8 +113,10 @@ async def work(
     restored = await asyncio.to_thread(
         plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__, newer
     )
-    config = restored.config
-    warnings += restored.warnings
+    saved = {key: value for key, value in restored.config.settings.items() if key not in changes}
+    rules, cards, unfiltered = from_backup(backup.saved.firewall, saved)
+    config = restored.config.edit(cards)
+    warnings += [*restored.warnings, *unfiltered]
     given = {key: config.settings[key] for key in config.cards if key in changes}
     config = config.edit(with_host_managed(given, config.edit({}, frozenset(given))))
     if present is not None and (kept := kept_for_root(ctx, config.settings, present)):
@@ -124,7 +127,7 @@ async def work(
     if present is not None and (whole := with_lines_kept_for_root(ctx, config, present)) != config:
         warnings.append("the container keeps its raw lines, because only root can remove them")
         config = whole
-    filter = restored_filter(ctx, config.settings, backup.saved.firewall, present)
+    filter = restored_filter(ctx, config.settings, rules, present)
     warnings += filter.warnings
     config = config.edit(with_macs({**config.settings, **filter.cards}, mac_prefix(ctx)))
     storages = {mount.volume.storage for mount in config.mounts.values() if mount.volume is not None}

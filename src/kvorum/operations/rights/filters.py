@@ -55,10 +55,11 @@ def restored_filter(
 def _kept(ctx: Context, new: Mapping[str, str], rules: str, config: GuestConfig) -> RestoredFilter:
     if ctx.allowed(f"/vms/{config.vmid}", _PRIVILEGE):
         return RestoredFilter(rules)
-    cards = {key: _with_options(new[key], {"firewall": "1"}) for key in _escaping(new, config)}
+    has_rules = bool(firewall.read(ctx.store, config.vmid))
+    cards = {key: _with_options(new[key], {"firewall": "1"}) for key in _escaping(new, config, has_rules)}
     kept = [f"firewall=1 on {key}" for key in cards]
     present = {**config.settings, **config.pending.changes}
-    for key, is_filtered in _cards(present).items():
+    for key, is_filtered in _cards(present, has_rules).items():
         now, then = (dict(property_string.parts(each.get(key, present[key]))) for each in (present, new))
         # The IP filter trusts the addresses of a container's card.
         names = (*(name for name in _LIMITS if name in now), *(_ADDRESSES if is_filtered else ()))
@@ -76,23 +77,18 @@ def rolled_back_filter(ctx: Context, new: Mapping[str, str], config: GuestConfig
     return _kept(ctx, new, rules, config) if rules else RestoredFilter(None)
 
 
-def _escaping(new: Mapping[str, str], config: GuestConfig) -> list[str]:
+def _escaping(new: Mapping[str, str], config: GuestConfig, has_rules: bool) -> list[str]:
     """Returns the unfiltered cards in ``new`` that replace a filtered card, or are added beside one."""
-    present = _cards({**config.settings, **config.pending.changes})
-    return [
-        key for key, is_on in _cards(new).items() if not is_on and present.get(key, any(present.values()))
-    ]
+    present, cards = _cards({**config.settings, **config.pending.changes}, has_rules), _cards(new, True)
+    return [key for key, is_on in cards.items() if not is_on and present.get(key, any(present.values()))]
 
 
-def _cards(settings: Mapping[str, str]) -> dict[str, bool]:
-    return {
-        key: any(
-            name == "firewall" and text.lower() in property_string.YES
-            for name, text in property_string.parts(value)
-        )
-        for key, value in sorted(settings.items())
-        if sort_key(key)[0] == "net"
+def _cards(settings: Mapping[str, str], default: bool) -> dict[str, bool]:
+    """Says for each card whether it is filtered. ``default`` is for those without the option."""
+    cards = {
+        key: firewall.card_switch(settings[key]) for key in sorted(settings) if sort_key(key)[0] == "net"
     }
+    return {key: default if switch is None else switch for key, switch in cards.items()}
 
 
 def _with_options(card: str, options: Mapping[str, str]) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import secrets
 import tempfile
 import time
@@ -49,13 +50,17 @@ Proxmox VE uses the same default.
 """
 
 Log = Callable[[str], None]
+_MAC = re.compile(r"(?i)[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
 
 
-def with_generated_values(vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX) -> dict[str, str]:
+def with_generated_values(
+    vmid: int, changes: Mapping[str, str], prefix: str = MAC_PREFIX, present: Mapping[str, str] | None = None
+) -> dict[str, str]:
     """Returns the settings with their generated values filled in.
 
-    A network card without a MAC address gets a random one, ``vmgenid: 1`` becomes a UUID, and the cloud-init
-    password is replaced by its hash. The alias ``cdrom`` becomes ``ide2``.
+    A network card without a MAC address keeps the one that it has in ``present``, or else gets a random one.
+    ``vmgenid: 1`` becomes a UUID, and the cloud-init password is replaced by its hash. The alias ``cdrom``
+    becomes ``ide2``.
     """
     result = _expand_cdrom_alias(changes)
     if changes.get("vmgenid") == "1":
@@ -65,7 +70,8 @@ def with_generated_values(vmid: int, changes: Mapping[str, str], prefix: str = M
     for key, value in changes.items():
         if key.startswith("net") and key[3:].isdigit():
             nic = Nic.parse(value)
-            result[key] = str(nic if nic.mac else nic.with_mac(random_mac(prefix)))
+            kept = _MAC.search((present or {}).get(key, ""))  # also in a setting that has an error
+            result[key] = str(nic.with_mac(nic.mac or (kept[0].upper() if kept else random_mac(prefix))))
     return result
 
 

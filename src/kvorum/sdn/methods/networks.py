@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from ipaddress import IPv4Network
-from typing import NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from kvorum.access import objects
 from kvorum.core.errors import KvorumError
@@ -25,6 +25,10 @@ from kvorum.store import Edit
 _PATH = "/kvorum/cluster/networks"
 
 
+def _peers(text: str) -> str:
+    return ",".join(map(str, values.peers(text)))
+
+
 class Named(Parameters):
     name: Name = Field(
         description="The network's name: 2 to 8 letters and digits. Guests use it as their bridge."
@@ -38,6 +42,12 @@ class Settings(Named):
     mtu: types.Mtu | None = Field(
         None, description="The largest packet in bytes. The default fits the nodes' link."
     )
+    peers: Annotated[str, AfterValidator(_peers)] | None = Field(
+        None,
+        max_length=4096,
+        description="The nodes' addresses on the link that carries the network, such as a WireGuard link. "
+        "An empty text means Corosync's first link, unless its addresses are public.",
+    )
     comment: types.Comment | None = Field(None, description="A note about the network.")
 
     def options(self) -> dict[str, str]:
@@ -47,6 +57,7 @@ class Settings(Named):
             config.ALLOW: allowed,
             config.ADDRESS: self.address,
             "mtu": self.mtu,
+            "peers": self.peers,
             "alias": self.comment,
         }
         return {key: str(value) for key, value in given.items() if value is not None}
@@ -144,7 +155,7 @@ async def create_network(ctx: Context, p: Creation) -> NetworkRow:
 async def change_network(ctx: Context, p: Settings) -> None:
     """Change a private network. The change takes effect at once."""
     before = stored.applied(ctx.store)
-    networks = await changes.apply(ctx, lambda edit, _: private.change(edit, p.name, p.options()))
+    networks = await changes.apply(ctx, lambda edit, hosts: private.change(edit, hosts, p.name, p.options()))
     fault = (await changes.until_set_up(ctx)).get(p.name)
     ctx.warnings.extend([*filter(None, [fault]), *changes.mtu_notes(ctx.store, before, networks)])
     had_way_out = before.vnets.get(p.name, networks.vnets[p.name]).has_way_out

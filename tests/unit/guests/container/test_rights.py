@@ -284,7 +284,9 @@ async def test_a_refusal_quotes_no_value(world: World, line: str) -> None:
 @pytest.mark.parametrize(("has_rules", "may"), [(True, False), (True, True), (False, False)])
 async def test_a_rollback_takes_no_card_past_the_firewall(world: World, has_rules: bool, may: bool) -> None:
     old = f"{BARE}net0: name=eth0,bridge=vmbr0"
-    await world.store.write(f"nodes/n1/lxc/{CT}.conf", f"{old},firewall=1\n[old]\n{old}\nmemory: 99\n")
+    await world.store.write(
+        f"nodes/n1/lxc/{CT}.conf", f"{old},firewall=1\n[old]\n{old},firewall=0\nmemory: 99\n"
+    )
     if has_rules:
         await world.store.write(f"firewall/{CT}.fw", "[OPTIONS]\nenable: 1\n")
     ctx = world.context(EVERYTHING if may else {(PATH, "VM.Snapshot.Rollback")})
@@ -315,7 +317,9 @@ async def test_the_right_to_restore_gives_neither_a_login_nor_an_unfiltered_card
     old = f"{BARE}rootfs: {OWN},size=1G\nnet0: name=eth0,bridge=vmbr0"
     await world.store.write(f"nodes/n1/lxc/{CT}.conf", f"{old},firewall=1\n")
     monkeypatch.setattr(
-        restore, "_source", AsyncMock(return_value=(Mock(saved=Mock(config=old, firewall="")), ""))
+        restore,
+        "_source",
+        AsyncMock(return_value=(Mock(saved=Mock(config=old, firewall="[OPTIONS]\nenable: 1\n")), "")),
     )
     monkeypatch.setattr(restore.Creation, "work", AsyncMock(side_effect=lambda plan: plan))
     ctx, options = world.context({(PATH, "VM.Backup"), SPACE}), RestoreOptions(CT, "a", force=True)
@@ -343,7 +347,7 @@ async def test_settings_past_their_common_limit_stay_but_do_not_grow(world: Worl
 
 async def test_a_restore_keeps_a_card_s_limits_and_names_what_it_undoes(world: World) -> None:
     present = parse("memory: 64\nnet0: name=eth0,firewall=1,ip=192.0.2.2/24,rate=1\nnet1: name=eth1\n")
-    old = {"memory": "999", "net0": "name=eth0,ip=192.0.2.9/24,ip6=auto"}
+    old = {"memory": "999", "net0": "name=eth0,firewall=0,ip=192.0.2.9/24,ip6=auto"}
     kept = restored_filter(world.context({(PATH, "VM.Backup")}), old, "", present)
     assert kept.cards == {"net0": "name=eth0,firewall=1,rate=1,ip=192.0.2.2/24"}
     assert "changes memory, net1, which" in kept.warnings[-1]

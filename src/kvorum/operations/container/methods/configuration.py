@@ -20,6 +20,7 @@ from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.container_config import ROOT, ContainerConfig, environment
 from kvorum.guests.container_config.meanings import meaning
 from kvorum.guests.container_config.options import SCHEMA
+from kvorum.guests.firewall import with_kept_switches
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import (
     Boolean,
@@ -218,7 +219,8 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
     manager = ctx.service(GuestManager)
     config = manager.registry.container_config(p.vmid)
     applied = config.applied()
-    settings = with_macs(_settings(p, _CONFIG_OWN), mac_prefix(ctx), applied.cards)
+    settings = with_kept_switches(ctx.store, _settings(p, _CONFIG_OWN), applied.settings)
+    settings = with_macs(settings, mac_prefix(ctx), applied.cards)
     settings = with_host_managed(settings, applied)
     settings = unmasked(settings, config.with_raw_variables_in_env().applied().settings)
     delete, revert = frozenset(words(p.delete)) | emptied(p, _CONFIG_OWN, SCHEMA), frozenset(words(p.revert))

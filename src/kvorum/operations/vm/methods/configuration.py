@@ -14,6 +14,7 @@ from kvorum.guests.claims import check_luns
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, pending_notices, reverted
 from kvorum.guests.config.drives import is_disk_key, parse_drives
+from kvorum.guests.firewall import with_kept_switches
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.running import LogLine
@@ -267,14 +268,15 @@ def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
 
 def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
-    given = settings_of(p, CONFIG_OWN)
-    settings = with_generated_values(p.vmid, given, mac_prefix(ctx))
+    manager = ctx.service(GuestManager)
+    given, config = settings_of(p, CONFIG_OWN), manager.registry.vm_config(p.vmid)
+    present = {**config.settings, **config.pending.changes}
+    settings = with_kept_switches(ctx.store, given, present)
+    settings = with_generated_values(p.vmid, settings, mac_prefix(ctx), present)
     for key in ("args", "cipassword"):
         if getattr(p, key, None) == MASK:  # the client has sent back what it has read
             del settings[key]
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
-    manager = ctx.service(GuestManager)
-    config = manager.registry.vm_config(p.vmid)
     check_rights(ctx, Request(Kind.CONFIGURE, p.vmid, config, chosen=settings, removed=delete | revert))
     if settings.get("template") == "1":
         manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))

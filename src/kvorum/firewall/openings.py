@@ -1,0 +1,106 @@
+"""Declares the firewall's settings that an upgrade or a move may leave open (see ``store/openings.py``)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from kvorum.firewall import edits, stored
+from kvorum.firewall.document import Level, Part
+from kvorum.firewall.model import CLUSTER_FILE, LOCAL_NETWORK, MANAGEMENT, Span
+from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
+from kvorum.firewall.stored import CLUSTER, Target
+from kvorum.guests import firewall
+from kvorum.guests.config.document import Document
+from kvorum.store import Edit, openings
+from kvorum.store.openings import Kind
+
+UNCONFIRMED = "unconfirmed"
+"""The name of the entry ``GUESTS`` if its ``enable: 0`` stands for rules that await their confirmation."""
+
+
+def set_options(edit: Edit, target: Target, changes: Mapping[str, str], *delete: str) -> None:
+    """Set and remove options of a file."""
+    edit.update(target.path, edits.set_options(target.document(edit.text), changes, delete, None))
+
+
+def _card(edit: Edit, name: str) -> str | None:
+    vmid, _, key = name.partition("/")
+    if (path := edit.store.guests().get(vmid)) is None:
+        return None
+    if firewall.card_switch(Document.parse(edit.text(path)).values("").get(key, "")) is not False:
+        return None
+    return f"{vmid} {key} (firewall=0)" if parse_guest(edit.text(firewall.path(vmid))).options.enable else ""
+
+
+def _filter_card(edit: Edit, name: str) -> None:
+    vmid, _, key = name.partition("/")
+    path = edit.store.guests()[vmid]
+    edit.update(path, firewall.with_filtered_card(edit.text(path), key))
+
+
+def _guests(edit: Edit, name: str) -> str | None:
+    return "cluster.fw (enable: 0)" if parse_cluster(edit.text(CLUSTER_FILE)).is_off else None
+
+
+def _filter_guests(edit: Edit, name: str) -> None:
+    if name == UNCONFIRMED:
+        set_options(edit, CLUSTER, {"enable": "1"})
+        edit.write(stored.CONSENT_FILE, stored.AWAITED)
+    else:
+        set_options(edit, CLUSTER, {}, "enable")
+
+
+def _node(edit: Edit, node: str) -> str | None:
+    if parse_host(edit.text(Target(Level.HOST, node).path)).options.enable:
+        return None
+    return f"{node}/host.fw (enable: 0)" if stored.filters_nodes(edit.text) else ""
+
+
+def _filter_node(edit: Edit, node: str) -> None:
+    from kvorum.firewall.changes import refuse_enabling_errors  # lazy: it imports the loader
+
+    set_options(edit, host := Target(Level.HOST, node), {}, "enable")
+    refuse_enabling_errors(edit, host)
+
+
+def admit_networks(edit: Edit, networks: Sequence[Span], *, as_alias: bool) -> None:
+    """Let public networks keep their management access. With ``as_alias``, the first is ``local_network``."""
+    for number, network in enumerate(networks):
+        document, cidr = CLUSTER.document(edit.text), str(network)
+        if as_alias and not number:
+            edit.write(CLUSTER_FILE, edits.add_alias(document, LOCAL_NETWORK, cidr, ""))
+            openings.record(edit, ALIAS, cidr)
+        elif not _member(edit, cidr):
+            if not document.headers(Part.IPSET, MANAGEMENT):
+                edit.write(CLUSTER_FILE, document.with_section(f"[{Part.IPSET} {MANAGEMENT}]"))
+            edit.write(CLUSTER_FILE, CLUSTER.document(edit.text).appended(Part.IPSET, MANAGEMENT, cidr))
+            openings.record(edit, MEMBER, cidr)
+
+
+def _alias(edit: Edit, cidr: str) -> str | None:
+    alias = parse_cluster(edit.text(CLUSTER_FILE)).aliases.get(LOCAL_NETWORK)
+    return f"{LOCAL_NETWORK} ({cidr})" if alias and str(alias.span) == cidr else None
+
+
+def _remove_alias(edit: Edit, cidr: str) -> None:
+    document = CLUSTER.document(edit.text)
+    edit.update(CLUSTER_FILE, edits.replaced(document, edits.alias_lines(document, LOCAL_NETWORK)))
+
+
+def _member(edit: Edit, cidr: str) -> str | None:
+    ipset = parse_cluster(edit.text(CLUSTER_FILE)).ipsets.get(MANAGEMENT)
+    is_there = ipset is not None and any(str(each.value) == cidr for each in ipset.members)
+    return f"{MANAGEMENT} ({cidr})" if is_there else None
+
+
+def _remove_member(edit: Edit, cidr: str) -> None:
+    document = CLUSTER.document(edit.text)
+    edit.update(CLUSTER_FILE, edits.replaced(document, edits.member_lines(document, MANAGEMENT, cidr)))
+
+
+CARD = Kind(openings.CARD, ("firewall", "nodes"), _card, _filter_card)
+GUESTS = Kind("guests", ("firewall",), _guests, _filter_guests)
+NODE = Kind(openings.NODE, ("firewall", "nodes"), _node, _filter_node)
+ALIAS = Kind("local-network", ("firewall",), _alias, _remove_alias)
+MEMBER = Kind("management", ("firewall",), _member, _remove_member)
+KINDS = (CARD, GUESTS, NODE, ALIAS, MEMBER)
