@@ -133,7 +133,11 @@ async def tokens(request: web.Request) -> web.Response:
 
 async def add_token(request: web.Request) -> web.Response:
     form, name = await request.post(), request.match_info["token"]
-    token = {"expire": 0, "privsep": int(str(form["privsep"])), "comment": str(form.get("comment", ""))}
+    token = {
+        "expire": 0,
+        "privsep": int(str(form.get("privsep", 1))),
+        "comment": str(form.get("comment", "")),
+    }
     request.app[WORLD].tokens[name] = token
     return data({"full-tokenid": f"{request.match_info['user']}!{name}", "value": "5ec2e7", "info": token})
 

@@ -33,7 +33,7 @@ async def write(request: web.Request) -> web.Response:
     """Add or change a job."""
     all_jobs, form = request.app[WORLD].backup_jobs, await request.post()
     id = request.match_info.get("id") or str(form.get("id", f"backup-{len(all_jobs) + 1}"))
-    job = all_jobs.setdefault(id, {})
+    job = all_jobs.setdefault(id, {"settings": "dumpdir" not in form, "repeat-missed": True})
     expect_digest(job, form)
     settings = {key: str(value) for key, value in form.items() if key not in ("id", "digest", "delete")}
     replaced = _SELECTIONS if _SELECTIONS & settings.keys() else frozenset()

@@ -158,7 +158,7 @@ class TestTokens:
         dialog.get_by_role("button", name="Add token").click()
         expect(dialog.get_by_label("Secret")).to_have_value("5ec2e7")
         expect(dialog.get_by_role("row").filter(has_text="ci")).to_contain_text("separate")
-        assert last_change(server)[2] == {"comment": "builds", "privsep": "1"}
+        assert last_change(server)[2] == {"comment": "builds"}
         dialog.get_by_role("button", name="Remove ci").click()
         expect(dialog).to_contain_text("You have no API tokens.")
         assert last_change(server)[:2] == ("DELETE", "/access/users/root@pam/token/ci")

@@ -28,7 +28,6 @@ def test_a_job_syncs_a_realm_and_a_dry_run_says_what_would_change(page: Page, se
         "schedule": "02:30",
         "scope": "both",
         "remove-vanished": "acl",
-        "enable-new": "1",
     }
     assert server.world.requests[-1] == ("POST", "/cluster/jobs/realm-sync/sync-corp", sent)
     choose(page, "sync-corp", "Disable")

@@ -120,7 +120,7 @@ def test_a_container_gets_snapshots_a_backup_and_a_clone(page: Page, server: Any
     assert save(page, server, "Back up now")["vmid"] == "130"
     more(page, "Clone")
     page.get_by_label("Host name").fill("dns2")
-    assert save(page, server, "Clone") == {"newid": "103", "hostname": "dns2", "full": "1"}
+    assert save(page, server, "Clone") == {"newid": "103", "hostname": "dns2"}
 
 
 def test_a_container_migrates_by_a_restart_and_moves_a_volume_while_off(page: Page, server: Any) -> None:
@@ -244,9 +244,9 @@ def test_the_defaults_download_debian_and_start_a_container(page: Page, server: 
     page.get_by_label("Password of root").fill("secret 1")
     assert save(page, server, "Create") == {
         "vmid": "103", "hostname": "wiki", "ostemplate": f"local:vztmpl/{DEBIAN}", "password": "secret 1",
-        "rootfs": "shared:8,format=qcow2", "cores": "2", "memory": "1024", "swap": "512",
+        "rootfs": "shared:8,format=qcow2", "cores": "2", "memory": "1024",
         "features": "nesting=1",
-        "net0": "name=eth0,bridge=vmbr0,ip=dhcp", "unprivileged": "1", "onboot": "1", "start": "1",
+        "net0": "name=eth0,bridge=vmbr0,ip=dhcp", "onboot": "1", "start": "1",
     }  # fmt: skip
     expect(page.locator("#main h1")).to_contain_text("wiki")
 
@@ -284,8 +284,7 @@ def test_one_dialog_runs_an_image_and_its_summary_serves_every_day(page: Page, s
     page.get_by_label("Variables").fill("A=1\nB=2")
     assert save(page, server, "Create") == {
         "vmid": "103", "image": "nginx", "hostname": "nginx", "env": "A=1\0B=2", "volume": "/srv/www",
-        "image-volumes": "0", "storage": "shared", "disk": "8", "cores": "2", "memory": "1024",
-        "net0": "name=eth0,bridge=vmbr0,ip=dhcp", "onboot": "1", "start": "1",
+        "image-volumes": "0", "storage": "shared", "net0": "name=eth0,bridge=vmbr0,ip=dhcp",
     }  # fmt: skip
     panel = page.get_by_role("region", name="Application")
     expect(panel.get_by_role("link", name="Open")).to_have_attribute("href", "http://192.0.2.103:80/")

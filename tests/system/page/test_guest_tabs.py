@@ -322,7 +322,7 @@ class TestLifecycle:
         expect(page.locator("#full")).not_to_be_checked()
         press(page, "Clone")
         expect(page.get_by_role("dialog")).to_have_count(0)
-        assert last_request(server)[2]["full"] == "0"
+        assert "full" not in last_request(server)[2], "the server links the clone of a template"
 
 
 class TestBackup:
@@ -334,7 +334,7 @@ class TestBackup:
         press(page, "Back up now")
         backup = row(page, "local")
         expect(backup).to_contain_text("before the upgrade")
-        form = {"vmid": "100", "storage": "local", "mode": "snapshot"}
+        form = {"vmid": "100", "storage": "local"}
         assert last_request(server) == (
             "POST",
             "/nodes/pve/vzdump",

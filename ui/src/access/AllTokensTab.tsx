@@ -21,7 +21,7 @@ import { Failure, ShownOnce } from "../shell/form";
 import { ConfirmDialog, FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { ListPanel, useChangeRefusal, useDialog } from "../shell/ListPanel";
 import { wide } from "../shell/Table";
-import { changed, dayOf, filled, valuesOf, withExpiry, type Values } from "../shell/values";
+import { withoutDefaults, changed, dayOf, filled, valuesOf, withExpiry, type Values } from "../shell/values";
 import type { Cluster } from "../tree/model";
 import { useGrantFields } from "./grantFields";
 import { grantOf, manages } from "./model";
@@ -165,7 +165,11 @@ function AddDialog({ cluster, owners, onCreated, onClose }: AddProps) {
   const { fields, defaults } = useGrantFields(cluster);
   const save = async (values: Values) => {
     const { userid = "", tokenid = "", privsep = "", expire = "", comment = "" } = values;
-    const answer = await createToken(userid, tokenid, withExpiry(filled({ privsep, expire, comment })));
+    const answer = await createToken(
+      userid,
+      tokenid,
+      withExpiry(withoutDefaults(filled({ privsep, expire, comment }), { privsep: "1" })),
+    );
     const created = { id: answer["full-tokenid"], secret: answer.value };
     try {
       if (values.roles !== undefined) await grant(grantOf({ ...values, who: created.id }));

@@ -21,7 +21,16 @@ import { plain } from "../shell/fields";
 import { ConfirmDialog, FormDialog } from "../shell/FormDialog";
 import { ListPanel, useChangeRefusal, useDialog } from "../shell/ListPanel";
 import { wide } from "../shell/Table";
-import { changed, dayOf, filled, itemsOf, valuesOf, withExpiry, type Values } from "../shell/values";
+import {
+  withoutDefaults,
+  changed,
+  dayOf,
+  filled,
+  itemsOf,
+  valuesOf,
+  withExpiry,
+  type Values,
+} from "../shell/values";
 import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 import { hasExpired, manages, managesGroup, realmOf } from "./model";
@@ -162,7 +171,7 @@ function UserDialog({ user, onClose }: { user?: User; onClose: () => void }) {
   const save = ({ userid = "", realm = "", ...values }: Values) => {
     if (user) return changeEntry("users", user.userid, withExpiry(changed(initial, values)));
     const id = userid.endsWith(`@${realm}`) ? userid : `${userid}@${realm}`;
-    return addEntry("users", { userid: id, ...withExpiry(filled(values)) });
+    return addEntry("users", { userid: id, ...withExpiry(withoutDefaults(filled(values), { enable: "1" })) });
   };
   return (
     <FormDialog

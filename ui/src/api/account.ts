@@ -26,7 +26,7 @@ export async function addToken(user: string, token: NewToken): Promise<{ name: s
   const path = `${userPath("users", user)}/token/${encodeURIComponent(token.tokenid)}` as const;
   const answer = await change("POST", path, {
     comment: token.comment,
-    privsep: token.privsep ? 1 : 0,
+    privsep: token.privsep ? undefined : 0,
   });
   return { name: answer["full-tokenid"], secret: answer.value };
 }

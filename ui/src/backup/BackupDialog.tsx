@@ -46,7 +46,7 @@ export function BackupDialog({
         await backUp(guest.node, guest.vmid, {
           storage,
           ...(isCopied ? copyOptions(places) : {}),
-          mode,
+          mode: mode === "snapshot" ? undefined : mode,
           "notes-template": template,
           protected: isProtected ? 1 : undefined,
         }),

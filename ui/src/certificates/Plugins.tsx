@@ -9,7 +9,7 @@ import { plain } from "../shell/fields";
 import { Failure, useAttempt } from "../shell/form";
 import { ConfirmDialog, FormDialog } from "../shell/FormDialog";
 import { ListPanel, useChangeRefusal, useDialog } from "../shell/ListPanel";
-import { changed, filled, valuesOf, withDelete } from "../shell/values";
+import { changed, filled, withoutDefaults, valuesOf, withDelete } from "../shell/values";
 import type { Cluster } from "../tree/model";
 import { pluginParameters, settingFields } from "./model";
 
@@ -107,7 +107,7 @@ function PluginDialog({ before, providers, cluster, onClose }: Props) {
       ]}
       save={(values) => {
         const parameters = pluginParameters(values);
-        if (!before) return addPlugin(filled(parameters));
+        if (!before) return addPlugin(withoutDefaults(filled(parameters), { disable: "0" }));
         const digest = filled({ digest: before.digest ?? "" });
         return changePlugin(before.plugin, { ...withDelete(changed(initial, parameters)), ...digest });
       }}

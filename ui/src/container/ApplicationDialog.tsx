@@ -13,6 +13,7 @@ import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { useIsPhone } from "../shell/phone";
 import { goTo } from "../shell/route";
 import type { Values } from "../shell/values";
+import { withoutDefaults } from "../shell/values";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
 import { imageName, launchOf } from "./application";
@@ -28,7 +29,10 @@ interface Props {
   children: ReactNode;
 }
 
-const DEFAULTS = { gib: "8", cores: "2", memory: "1024", ip: "dhcp", onboot: "1", start: "1" };
+/** What the server gives an application. */
+const USUAL = { disk: "8", memory: "1024", onboot: "1", start: "1" };
+const { disk, ...SHOWN } = USUAL;
+const DEFAULTS = { ...SHOWN, gib: disk, ip: "dhcp" };
 
 export function ApplicationDialog({ cluster, node: firstNode, source = "", onClose, children }: Props) {
   const t = useText();
@@ -58,7 +62,7 @@ export function ApplicationDialog({ cluster, node: firstNode, source = "", onClo
   };
   const launch = async (values: Values) => {
     const vmid = values.vmid || (await nextId());
-    const upid = await launchApplication(node, launchOf({ ...values, vmid }));
+    const upid = await launchApplication(node, withoutDefaults(launchOf({ ...values, vmid }), USUAL));
     try {
       if (!(await succeeds(node, upid, () => isOpen.current))) return;
     } catch (error) {

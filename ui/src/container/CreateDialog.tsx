@@ -13,7 +13,7 @@ import { bytes } from "../i18n/units";
 import { plain } from "../shell/fields";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { goTo } from "../shell/route";
-import type { Values } from "../shell/values";
+import { withoutDefaults, type Values } from "../shell/values";
 import { fileName } from "../storage/model";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
@@ -85,7 +85,10 @@ function SystemDialog({
       if (!(await succeeds(node, upid, () => isOpen.current))) return;
       ostemplate = `${templates.storage}:vztmpl/${ostemplate}`;
     }
-    const settings = settingsOf(values, formatOn(values.storage ?? ""));
+    const settings = withoutDefaults(settingsOf(values, formatOn(values.storage ?? "")), {
+      swap: DEFAULTS.swap,
+      unprivileged: DEFAULTS.unprivileged,
+    });
     follow(await createGuest(node, { ...settings, ostemplate }, "lxc"));
     goTo({ view: "guest", vmid: Number(values.vmid) });
   };

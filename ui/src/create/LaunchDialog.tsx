@@ -24,7 +24,7 @@ import { Dialog } from "../shell/Dialog";
 import { plain } from "../shell/fields";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { goTo } from "../shell/route";
-import { filled, type Values } from "../shell/values";
+import { withoutDefaults, filled, type Values } from "../shell/values";
 import { fileName } from "../storage/model";
 import { useTaskFocus } from "../tasks/focus";
 import { readUpid } from "../tasks/model";
@@ -58,8 +58,11 @@ export function LaunchDialog({ cluster, node: firstNode, source, onWizard, onClo
     const vmid = values.vmid || (await nextId());
     return createGuest(node, installSettings({ ...values, vmid }, size, formatOn(values.storage ?? "")));
   };
+  const offered = { size: "small", storage: proposed.storage, bridge: proposed.bridge };
   const save = async (values: Values) => {
-    const task = await (isIso(image) ? install(values) : launchVm(node, parametersOf(values)));
+    const task = await (isIso(image)
+      ? install(values)
+      : launchVm(node, withoutDefaults(parametersOf(values), offered)));
     isLaunched.current = true;
     follow(task);
     setUpid(task);

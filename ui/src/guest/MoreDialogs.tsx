@@ -109,7 +109,7 @@ export function CloneDialog({ guest, from = "", onClose }: Props & { from?: stri
         await cloneGuest(guest, {
           newid,
           [nameKey]: name === "" ? undefined : name,
-          full: full ? 1 : 0,
+          full: fullChoice === undefined ? undefined : Number(full),
           snapname: snapshot === "" ? undefined : snapshot,
           storage: full && storage !== "" ? storage : undefined,
           format: (full && isVm(guest) && formatOn(storage)) || undefined,

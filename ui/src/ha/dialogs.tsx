@@ -23,6 +23,7 @@ import { Field, Help, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
 import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
+import { withoutDefaults } from "../shell/values";
 import { labelOf, sidOf, type Cluster, type Guest } from "../tree/model";
 import { EnableHa } from "./EnableHa";
 import { Needs } from "./Needs";
@@ -37,6 +38,9 @@ import {
   type Request,
   type Settings,
 } from "./model";
+
+/** What the server gives a new resource. */
+const USUAL = { state: "started", max_restart: "1", max_relocate: "1" };
 
 /**
  * The HA dialog of one guest.
@@ -154,7 +158,7 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
             excluded.includes(String(cause.values.node))
           );
         ask((await previewResource(sid, request === "started")).filter(matters));
-        const added = (await addResource(sid, parameters)).filter(matters);
+        const added = (await addResource(sid, withoutDefaults(parameters, USUAL))).filter(matters);
         const messages = [...added.map(({ text }) => text), ...(await addGroup())];
         if (messages.length === 0) onClose();
         setWarnings(messages);

@@ -21,7 +21,6 @@ test("a rule is read, and printed as it was", () => {
     type: "node-affinity",
     resources: "vm:100,vm:101",
     nodes: "n1:2,n2",
-    strict: 0,
   });
   expect(readRule(apartRule)).toMatchObject({ kind: "apart", resources: ["vm:1", "vm:2"], active: false });
   expect(printRule(readRule(apartRule))).toEqual({

@@ -75,7 +75,7 @@ export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean 
  */
 export function printRule(form: RuleForm, before?: RuleForm): Parameters {
   const newSettings = settingsOf(form);
-  const defaults = { comment: "", disable: 0, affinity: isNodeRule(form.kind) ? "positive" : "" };
+  const defaults = { comment: "", disable: 0, strict: 0, affinity: isNodeRule(form.kind) ? "positive" : "" };
   const oldSettings: Record<string, string | number> = before ? settingsOf(before) : defaults;
   const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
   return {

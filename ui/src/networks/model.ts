@@ -3,7 +3,7 @@
 import { spanOf, type Forward, type Network, type NetworkGuest } from "../api/networks";
 import type { GuestConfig } from "../api/types";
 import { collator } from "../shell/listing";
-import { changed, filled, type Values } from "../shell/values";
+import { withoutDefaults, changed, filled, type Values } from "../shell/values";
 
 export const isPrivate = ({ type }: Pick<Network, "type">): boolean => type === "private";
 
@@ -21,7 +21,7 @@ function tidied(values: Values): Values {
 }
 
 /** Returns the parameters for a new network. The server chooses what the user has left empty. */
-export const creationOf = (values: Values): Values => filled(tidied(values));
+export const creationOf = (values: Values): Values => withoutDefaults(filled(tidied(values)), { nat: "1" });
 
 /** Returns the settings that the user has changed. An empty text removes a setting. */
 export const changesOf = (network: Network, values: Values): Values =>

@@ -14,6 +14,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
+import { withoutDefaults } from "../shell/values";
 import { SEVERITIES } from "./model";
 
 interface Props {
@@ -58,7 +59,7 @@ export function MatcherDialog({ onClose, ...props }: Props) {
       const parameters = { ...lists, mode };
       const change = deleted.length > 0 ? { ...parameters, delete: deleted.join(",") } : parameters;
       if (before) await withDigest((digest) => changeMatcher(before.name, { ...change, digest }));
-      else await addMatcher({ ...parameters, name });
+      else await addMatcher({ ...withoutDefaults(parameters, { mode: "all" }), name });
       onClose();
     });
   const toggle = (items: readonly string[], item: string, on: boolean) =>

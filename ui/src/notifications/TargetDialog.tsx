@@ -17,6 +17,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
+import { withoutDefaults } from "../shell/values";
 import {
   MULTILINE_FIELDS,
   FIELDS,
@@ -71,7 +72,7 @@ export function TargetDialog({ before: initial, presets, taken, onTest, onClose 
     const comment = form.comment ?? "";
     if (preset && !keepsValues) {
       const values = Object.fromEntries(fields.filter((key) => form[key]).map((key) => [key, form[key]]));
-      const mode = before ? { replace: 1 } : { problems: Number(wantsProblems) };
+      const mode = before ? { replace: 1 } : { problems: wantsProblems ? undefined : 0 };
       await savePreset({ ...values, ...mode, preset: kind, name, comment });
       onTest(name);
     } else if (before) {
@@ -79,7 +80,8 @@ export function TargetDialog({ before: initial, presets, taken, onTest, onClose 
       await withDigest((digest) => changeTarget(before.type, name, { ...parameters, digest }));
     } else {
       // If only the second request has failed, the next attempt must not add the target again.
-      if (!isAdded) await addTarget(type, { ...writeForm(type, form, true), name });
+      if (!isAdded)
+        await addTarget(type, { ...withoutDefaults(writeForm(type, form, true), { mode: "tls" }), name });
       setAdded(true);
       if (wantsProblems) await sendProblemsTo(name);
     }

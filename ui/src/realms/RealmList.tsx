@@ -11,7 +11,7 @@ import { Failure, useAttempt } from "../shell/form";
 import { ConfirmDialog, FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { ListPanel, useChangeRefusal, useDialog } from "../shell/ListPanel";
 import { wide } from "../shell/Table";
-import { changed, filled, valuesOf, withDelete, type Values } from "../shell/values";
+import { withoutDefaults, changed, filled, valuesOf, withDelete, type Values } from "../shell/values";
 import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 
@@ -73,7 +73,8 @@ function RealmDialog({ stored, onClose }: { stored?: Values; onClose: () => void
   const withDigest = useDigest(name ? realmPath(name) : undefined, stored?.digest);
   const initial: Values = stored ? { mode: stored.secure === "1" ? "ldaps" : "ldap", ...stored } : DEFAULTS;
   const save = (values: Values) => {
-    if (name === undefined) return addRealm(filled(values));
+    if (name === undefined)
+      return addRealm(withoutDefaults(filled(values), { mode: DEFAULTS.mode, verify: DEFAULTS.verify }));
     const changes = changed(initial, values);
     const withoutAccount: Values = changes.bind_dn === "" ? { password: "" } : {};
     return withDigest((digest) =>

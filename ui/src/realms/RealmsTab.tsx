@@ -143,7 +143,7 @@ function JobDialog({
         schedule,
         scope,
         "remove-vanished": removed,
-        "enable-new": enableNew ? 1 : 0,
+        "enable-new": enableNew ? job && 1 : 0,
       });
       onClose();
     });

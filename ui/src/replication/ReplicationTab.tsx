@@ -32,6 +32,7 @@ import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
+import { withoutDefaults } from "../shell/values";
 import { useTaskFocus } from "../tasks/focus";
 import { isVm, isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { KeptReplicas } from "./KeptReplicas";
@@ -344,7 +345,12 @@ function JobDialog({
         await withDigest((digest) =>
           changeJob(job.id, { ...changes, delete: unset.join() || undefined, digest }),
         );
-      else await addJob(nextId(guest.vmid, jobs), target, changes);
+      else
+        await addJob(
+          nextId(guest.vmid, jobs),
+          target,
+          withoutDefaults(changes, { schedule: DEFAULT_SCHEDULE }),
+        );
       onClose();
       if (needsMigration && migrates) onMigrate?.(target);
     });

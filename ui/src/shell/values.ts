@@ -35,3 +35,12 @@ export function withExpiry({ expire, ...values }: Values): Values {
   if (expire === undefined) return values;
   return { ...values, expire: String(expire === "" ? 0 : new Date(`${expire}T00:00`).getTime() / 1000) };
 }
+
+/** Returns the parameters of a new object without those that only repeat a default of the server. */
+export function withoutDefaults<All extends Readonly<Record<string, unknown>>>(
+  parameters: All,
+  defaults: Readonly<Record<string, string | number>>,
+): All {
+  const isDefault = (name: string) => name in defaults && parameters[name] === defaults[name];
+  return Object.fromEntries(Object.entries(parameters).filter(([name]) => !isDefault(name))) as All;
+}

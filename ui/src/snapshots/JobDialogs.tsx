@@ -11,8 +11,9 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
+import { withoutDefaults } from "../shell/values";
 import type { Cluster } from "../tree/model";
-import { isComplete, newJob, printJob, readJob, type JobForm } from "./jobForm";
+import { DEFAULTS, isComplete, newJob, printJob, readJob, type JobForm } from "./jobForm";
 
 interface Props {
   cluster: Cluster;
@@ -40,7 +41,7 @@ export function JobDialog(props: Props & { jobs: readonly SnapshotJob[]; job?: S
     attempt(async () => {
       const settings = printJob(form, before);
       if (job) await withDigest((digest) => changeJob(job.id, { ...settings, digest }));
-      else await addJob({ ...settings, id: form.id });
+      else await addJob({ ...withoutDefaults(settings, DEFAULTS), id: form.id });
       onClose();
     });
   return (

@@ -18,12 +18,15 @@ export interface JobForm extends Selection {
   rules: Rules;
 }
 
+/** What the server gives a new job. */
+export const DEFAULTS = { schedule: "hourly", "prune-snapshots": "keep-last=3,keep-hourly=24,keep-daily=7" };
+
 /** Returns the form for a new job, with a name that no other job has. */
 export function newJob(others: readonly SnapshotJob[]): JobForm {
   let id = "auto";
   for (let number = 2; others.some((job) => job.id === id); number++) id = `auto${number}`;
-  const rules = { "keep-last": "3", "keep-hourly": "24", "keep-daily": "7" };
-  return { id, choice: "all", vmids: [], pool: "", schedule: "hourly", rules };
+  const rules = readRules(DEFAULTS["prune-snapshots"]);
+  return { id, choice: "all", vmids: [], pool: "", schedule: DEFAULTS.schedule, rules };
 }
 
 export const readJob = (job: SnapshotJob): JobForm => ({

@@ -1,0 +1,41 @@
+"""Tests that each dialog which creates something is compared with the API (test_same_defaults.py)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from creating_dialogs import DIALOGS
+
+SOURCES = Path(__file__).parents[3] / "ui/src"
+CREATES = re.compile(r"(add|create|make|launch|clone|register|take|protect|import)[A-Z]\w*|savePreset|backUp")
+NOT_COMPARED = {
+    "It creates nothing on the server.": ["errors/Warnings: addWarnings"],
+    "It proposes no setting: it sends what the user has typed or picked, or what exists already.": [
+        "account/FactorsTab: addGenerator", "account/FactorsTab: addSecurityKey",
+        "account/FactorsTab: makeRecoveryKeys", "datacenter/serverSteps: createBridge",
+        "guest/MoreDialogs: makeTemplate", "ha/Rescued: addJobLike", "ha/dialogs: addRule",
+        "notifications/NotificationsTab: addMatcher", "problems/RemedyButton: createBridge",
+    ],
+    "It needs what the test's cluster lacks: Corosync, disks, a network, a replica, or an outside server.": [
+        "certificates/Accounts: registerAccount", "cluster/CreateDialog: createCluster",
+        "cluster/InformationDialog: makeToken", "datacenter/serverSteps: makeFirstStorage",
+        "disks/DisksTab: makeOnDisks", "networks/dialogs: addForward", "replication/CopyDialogs: cloneCopy",
+        "storage/ImportDialog: createGuest", "vmware/ImportWizard: importVm",
+    ],
+}  # fmt: skip
+
+
+def callers() -> Iterator[str]:
+    """Yields each component that imports a creating function from ui/src/api, with that function."""
+    for file in SOURCES.glob("*/*.tsx"):
+        for names in re.findall(r'^import \{([^}]*)\} from "\.\./api/', file.read_text(), re.MULTILINE):
+            for name in re.findall(r"(?:^|,)\s*(\w+)", names):
+                if CREATES.fullmatch(name):
+                    yield f"{file.parent.name}/{file.stem}: {name}"
+
+
+def test_each_creating_dialog_is_compared_or_has_a_reason() -> None:
+    found, excused = set(callers()), {name for names in NOT_COMPARED.values() for name in names}
+    assert found - {dialog.source for dialog in DIALOGS.values()} == excused
