@@ -154,7 +154,7 @@ function Mount(props: Props) {
       toSettings={({ storage = "", gib = "", owners, ro, shared, backup, ...options }) =>
         toSettings({
           ...options,
-          ...(isBound ? { shared: flag(shared) } : { backup: backup === "1" ? included : "0" }),
+          ...(isBound ? { shared: flag(shared) } : { backup: backup === "0" ? "0" : included }),
           ...(isNewVolume && { volume: `${storage}:${gib}`, format: formatOn(storage) }),
           ...(owners !== undefined && { idmap: owners === "1" ? "passthrough" : "" }),
           ro: flag(ro),
