@@ -306,6 +306,7 @@ async def store() -> MemoryStore:
     members = tuple(Member(name, number, "", True) for number, name in enumerate(("alpha", "bravo"), 1))
     store = MemoryStore("alpha", Membership("home", members, True, 1))
     await store.write("nodes/alpha/qemu-server/101.conf", "memory: 64\n")
+    await store.write("firewall/defaults", "0.7\n")
     for template, text in SAMPLES.items():
         await store.write(path_of(template), text)
     return store

@@ -477,3 +477,11 @@ async def test_an_image_s_variables_fit_beside_the_longest_env(
     monkeypatch.setattr(FromTemplate, "fill", AsyncMock(return_value={"env": rf"B=1\0{own}"}))
     await world.create(env=own)
     assert world.config.env.keys() == {"A", "B"}
+
+
+async def test_a_changed_card_keeps_its_mac_address_and_its_filter(world: World) -> None:
+    await world.create(net0="name=eth0,bridge=vmbr0,firewall=0")
+    before = world.config.cards["net0"]
+    await world.ask(f"PUT {ONE}/config", net0="name=eth0,bridge=vmbr0,tag=20")
+    after = world.config.cards["net0"]
+    assert (after.mac, after.nic.options) == (before.mac, {"firewall": "0", "tag": "20"})
