@@ -71,6 +71,7 @@ async def measure(guests: int, rules: int, rounds: int, paths: Paths) -> dict[st
         return took_s
 
     times: dict[str, list[float]] = {"switch_on": [], "one_guest": [], "ip_set": [], "group_of_all": []}
+    await store.write("firewall/cluster.fw", "[OPTIONS]\nenable: 0\n")  # until it is timed
     async with loader.running():
         times["switch_on"].append(await timed(store.write("firewall/cluster.fw", cluster_text(1, 1))))
         for n in range(2, 2 + rounds):

@@ -63,7 +63,7 @@ DELETIONS = {
         /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image}|protect/task)
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}
-        /kvorum/snapshot-jobs/{id} /kvorum/nodes/{node}/snapshot-jobs/{id}/snapshots
+        /kvorum/snapshot-jobs/{id} /kvorum/nodes/{node}/snapshot-jobs/{id}/snapshots /kvorum/cluster/openings
         /cluster/sdn/(lock|vnets/{vnet}/(ips|subnets/{subnet})) /kvorum/cluster/forwards/{port}""",
 }
 """The patterns for the paths of all DELETE methods, by what becomes of their objects' names."""
