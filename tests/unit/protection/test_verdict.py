@@ -169,7 +169,8 @@ def test_what_no_copy_has_is_named_for_both_types() -> None:
     layout = layout_of(parse_config(100, f"{vm}ide2: local:iso/a.iso,media=cdrom\n"))
     assert (layout.not_backed_up, layout.storages) == (("scsi1", "scsi2 (/dev/sdb)"), {"local", "nas"})
     container = (
-        "rootfs: local:100/vm-100-disk-0.raw\nmp0: /media,mp=/a\nmp1: local:100/vm-100-disk-1.raw,mp=/cache\n"
+        "rootfs: local:100/vm-100-disk-0.raw\nmp0: /media,mp=/a\n"
+        "mp1: local:100/vm-100-disk-1.raw,mp=/cache,backup=0\n"
         "mp2: /all,mp=/b,shared=1\nlxc.mount.entry: /tank c none bind\nlxc.mount.entry: /dev/x d none bind\n"
     )
     found = verdict(layout=layout_of(parse_config(100, container)))
