@@ -40,8 +40,10 @@ def listed(cluster: ThreeNodes) -> set[str]:
 async def test_middle_points_in_a_guests_own_disk_give_way_with_a_notice(three_nodes: ThreeNodes) -> None:
     points = await move_onto_points(cluster := three_nodes, LOCAL, count=4, kept=20)
     assert listed(cluster) >= set(points)
+    # No point gives way until the migration's clean-up has freed the space of its own one.
+    await until(lambda: points_in_disk(cluster) == len(listed(cluster)))
     Target(cluster, room_mib=0)
-    for _ in range(3):
+    for _ in range(2):
         await run_after_a_write(cluster)
     assert listed(cluster) == {points[0]}
     problems = await cluster.call("POST", "/cluster/problems", on="n2")
