@@ -24,6 +24,7 @@ from kvorum.core.small_files import text_in
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import mount_table
+from kvorum.storage.images import disk_files
 from kvorum.storage.model import InvalidSetting, Setting
 from kvorum.store import Store
 
@@ -87,7 +88,7 @@ class OwnMounts:
             # A link that now leads elsewhere is the administrator's choice, unless it leads to nothing.
             if not holder.is_relative_to(mount) and (real.is_relative_to(mount) or not real.is_dir()):
                 raise _missing(entry, f"'{mount}' is not mounted; mount it, {_opt_out(entry)}")
-        elif not any(real.glob("images/[0-9]*/[!.]*")):  # guests that live here already must still start
+        elif not any(disk_files.in_folders(real / "images", "[!.]*")):  # guests here must still start
             self._check_unknown(entry, path, real, holder)
         is_system = Path(os.path.realpath(self._state_dir)).is_relative_to(holder)
         self._remember(entry.id, None if is_system else OwnMount(str(path), str(holder)))

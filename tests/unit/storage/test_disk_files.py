@@ -1,13 +1,18 @@
-"""Tests the files and folders that remain if the daemon is killed while it removes a disk."""
+"""Tests the removal of a disk's file and folder: when it is interrupted, and beside other work."""
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 
 from kvorum.core import durable
+from kvorum.storage.config import entry_of
 from kvorum.storage.images import disk_files
+from kvorum.storage.kinds.directory.disk_names import DiskName
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.own_mounts import OwnMounts
 
 
 class Killed(BaseException):
@@ -58,3 +63,31 @@ def test_a_rename_into_a_new_folder_survives_a_power_cut(
     monkeypatch.setattr(durable, "sync_folder", synced.append)
     disk_files.rename(old, new)
     assert synced[:2] == [new.parent, tmp_path], "the new name must be on the disk before the old one is gone"
+
+
+@pytest.mark.parametrize("look", ["list", "owners", "clones", "mount"])
+def test_a_guests_folder_may_vanish_during_a_look_at_all_of_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, look: str
+) -> None:
+    entry = entry_of("dir", "local", {"path": str(tmp_path), "content": "images"})
+    storage, scandir = DirectoryStorage(entry), os.scandir
+    (vanishing := tmp_path / "images/100").mkdir(parents=True)
+    if look != "mount":  # that look ends at the first file
+        (tmp_path / "images/101").mkdir()
+        (tmp_path / "images/101/vm-101-disk-0.raw").touch()
+
+    def removing(path: Path) -> object:
+        if Path(path) == vanishing:
+            vanishing.rmdir()
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", removing)
+    if look == "list":
+        assert [each.vmid for each in storage.list_blocking()] == [101]
+    elif look == "owners":
+        assert storage.owners_blocking() == {101}
+    elif look == "clones":
+        assert storage._find_linked_clones(DiskName.parse("102/base-102-disk-0.qcow2")) == []
+    else:
+        OwnMounts(tmp_path / "state").check(entry, tmp_path)
+    assert not vanishing.exists()

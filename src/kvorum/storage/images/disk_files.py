@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 from kvorum.core import durable
@@ -36,6 +37,16 @@ def make_folder(folder: Path) -> None:
     for directory in (folder, folder.parent):
         if directory.stat().st_uid == os.geteuid():
             directory.chmod(0o711)
+
+
+def in_folders(images: Path, names: str, vmid: int | None = None) -> Iterator[Path]:
+    """Yields the files that match the pattern ``names``, in the folders of all guests or of one.
+
+    A folder vanishes with its last disk. One ``glob`` over both levels would then fail before Python 3.12.
+    """
+    for folder in images.glob("[0-9]*" if vmid is None else str(vmid)):
+        with contextlib.suppress(FileNotFoundError):
+            yield from folder.glob(names)
 
 
 def rename(old: Path, new: Path) -> None:

@@ -381,7 +381,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
     def owners_blocking(self) -> frozenset[int]:
         self._check_mounted()
         # Any file counts, such as a container's subvolume.
-        folders = (path.parent.name for path in self.images.glob("[0-9]*/[!.]*"))
+        folders = (path.parent.name for path in disk_files.in_folders(self.images, "[!.]*"))
         return frozenset(int(name) for name in folders if name.isdecimal())
 
     async def is_marked(self, volume: VolumeId) -> bool:
@@ -421,7 +421,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
     def _find_linked_clones(self, base: DiskName) -> list[VolumeId]:
         """Returns the linked clones of a base: the qcow2 images that have the base as their backing file."""
         clones = []
-        for path in sorted(self.images.glob("[0-9]*/*.qcow2")):
+        for path in sorted(disk_files.in_folders(self.images, "*.qcow2")):
             disk = DiskName.parse(f"{path.parent.name}/{path.name}")
             with contextlib.suppress(OSError):  # the file was just removed
                 if disk and disk.with_backing_file(qcow2.backing_file(path)).parent == base.file:
@@ -498,7 +498,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
 
     def _image_files(self, vmid: int | None) -> Iterable[Path]:
         """Returns the paths of the disk images of guest ``vmid``, or of all guests if it is ``None``."""
-        return self.images.glob(f"{'[0-9]*' if vmid is None else vmid}/*")
+        return disk_files.in_folders(self.images, "*", vmid)
 
     def _image_name(self, path: Path) -> str:
         """Returns the name of the disk at a path."""
