@@ -614,7 +614,7 @@ def test_a_device_that_does_not_fit_the_machine_is_refused(node: Node, text: str
         arguments(node, text)
 
 
-def run_script(node: Node, name: str) -> None:
+def run_script(node: Node, name: str, *arguments: str, **variables: str) -> None:
     """Run a script for initramfs-tools on the fake kernel. The node's root stands for the initramfs too."""
     node.put("usr/share/initramfs-tools/hook-functions", "manual_add_modules() { :; }")
     node.put("bin/modprobe", "#!/bin/sh").chmod(0o755)
@@ -622,7 +622,7 @@ def run_script(node: Node, name: str) -> None:
     (node.root / "run").mkdir(exist_ok=True)
     root, script = str(node.root), Path(__file__).parents[3] / "packaging/initramfs" / name
     environment = {"KVORUM_ROOT": root, "DESTDIR": root, "PATH": f"{root}/bin:{os.defpath}"}
-    subprocess.run(["sh", script], env=environment, check=True, timeout=60)
+    subprocess.run(["sh", script, *arguments], env=environment | variables, check=True, timeout=60)
 
 
 async def boot_with_initramfs(node: Node, options: str = "quiet") -> None:
@@ -660,15 +660,34 @@ async def test_a_boot_leaves_a_device_to_the_node(node: Node, why: str) -> None:
     assert node.drivers() == NATIVE
 
 
-async def test_a_boot_that_finds_no_root_file_system_takes_the_devices_back(node: Node) -> None:
+@pytest.mark.parametrize(
+    ("missing", "after_s", "delay", "is_back"),
+    [
+        ("UUID=root", 30, "", True),
+        ("UUID=root", 25, "", False),  # mdadm starts a degraded mirror only after 20 seconds
+        ("UUID=root", 50, "60", False),
+        ("UUID=swap", 30, "", False),  # the boot goes on without the device for resuming
+    ],
+)
+async def test_only_a_boot_that_would_fail_takes_the_devices_back(
+    node: Node, missing: str, after_s: int, delay: str, is_back: bool
+) -> None:
     await reserved(node, OTHER)
     await boot_with_initramfs(node)
-    for _ in range(15):
-        run_script(node, "local-block")
-    assert node.host.sysfs.override(OTHER) == "vfio-pci", "a slow disk gets its time"
-    run_script(node, "local-block")
-    assert node.host.sysfs.override(OTHER) == ""
-    assert (node.root / "sys/bus/pci/drivers_probe").read_text() == f"{OTHER}\n"
+    # The disk appears some time after its driver has got the device.
+    functions = f"""time_elapsed() {{ echo {after_s}; }}
+        sleep() {{ echo >>"$KVORUM_ROOT/slept"; }}
+        resolve_device() {{ [ "$1" = UUID=root ] && [ "$(wc -l <"$KVORUM_ROOT/slept")" -ge 9 ]; }}"""
+    node.put("scripts/functions", functions)
+    slept = node.put("slept")
+    slept.write_text("")
+    resume = missing if after_s == 30 else ""  # a swap file resumes from the root's device
+    for _ in range(after_s):
+        run_script(node, "local-block", missing, resume=resume, ROOT="UUID=root", ROOTDELAY=delay)
+    assert node.host.sysfs.override(OTHER) == ("" if is_back else "vfio-pci")
+    assert len(slept.read_text()) == 9 * is_back
+    if is_back:
+        assert (node.root / "sys/bus/pci/drivers_probe").read_text() == f"{OTHER}\n"
 
 
 async def test_the_initramfs_is_rebuilt_once_for_each_change_and_a_failure_is_told(node: Node) -> None:
