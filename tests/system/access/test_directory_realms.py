@@ -181,7 +181,7 @@ async def test_a_sync_disables_a_vanished_user_and_the_tokens_unless_it_finds_no
     world: World, server: slapd.Slapd
 ) -> None:
     await add(world, server, sync__defaults__options="scope=users", filter="(uid=nobody)")
-    for user in ("anna@corp", "old@corp"):
+    for user in ("anna@corp", "Anna@corp", "old@corp"):
         await world.call("POST", "/access/users", userid=user)
     await world.call("PUT", "/access/acl", path="/vms", roles="PVEVMAdmin", users="old@corp")
     token: Any = await world.call("POST", "/access/users/old@corp/token/ci", privsep=0)
@@ -194,6 +194,7 @@ async def test_a_sync_disables_a_vanished_user_and_the_tokens_unless_it_finds_no
     assert any("disabled user 'old@corp'" in line for line in await sync(world))
     users = world.authority.config.users
     assert users["anna@corp"].enable and not users["old@corp"].enable and world.authority.config.grants
+    assert users["Anna@corp"].enable, "the directory lets her log in with that spelling too"
     with pytest.raises(AuthenticationError):
         world.authentication.identify(login, modifies=False)
 

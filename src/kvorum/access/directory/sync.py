@@ -120,6 +120,8 @@ def _sync_users(
             log(f"changed user '{name}'")
     if changed != draft.users.users:
         draft.users = replace(draft.users, users=changed)
+    # A directory ignores the case of a name (RFC 4519), so a user may log in with another spelling.
+    found = {name.casefold() for name in directory_users}
     for name in sorted(existing - directory_users.keys()):
         if "entry" in options.vanished:
             forget_user(draft, name)
@@ -127,7 +129,8 @@ def _sync_users(
             continue
         if "acl" in options.vanished:
             draft.users = _without_rights(draft.users, name, log)
-        if directory_users and (user := draft.users.users[name]).enable:  # this also ends the user's tokens
+        user = draft.users.users[name]
+        if found and name.casefold() not in found and user.enable:  # this also ends the user's tokens
             draft.users = replace(draft.users, users={**draft.users.users, name: replace(user, enable=False)})
             log(f"disabled user '{name}', who is no longer in the directory")
     if existing and not directory_users:
