@@ -15,7 +15,14 @@ from typing import TypeVar
 from kvorum.core.memo import MemoEach
 from kvorum.firewall import options
 from kvorum.firewall.document import Level, document_of
-from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, ClusterFirewall, GuestFirewall, HostFirewall, Span
+from kvorum.firewall.model import (
+    CLUSTER_FILE,
+    GUEST_FILE,
+    ClusterFirewall,
+    GuestFirewall,
+    HostFirewall,
+    LocalNetwork,
+)
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.resolve import resolve_cluster, resolve_guest, resolve_host
 from kvorum.firewall.vnet_sets import Lookup, Named, mentions, no_sets
@@ -65,7 +72,7 @@ class Chooser:
 
     def __init__(self) -> None:
         self._cluster: ClusterFirewall | None = None
-        self._clusters: MemoEach[str, tuple[tuple[Span, ...] | None, Named], ClusterFirewall] = MemoEach(
+        self._clusters: MemoEach[str, tuple[LocalNetwork | None, Named], ClusterFirewall] = MemoEach(
             lambda text, given: resolve_cluster(parse_cluster(text), given[0], dict(given[1]).get)
         )
         self._hosts: MemoEach[str, tuple[ClusterFirewall, Named], HostFirewall] = MemoEach(
@@ -81,7 +88,7 @@ class Chooser:
         self,
         texts: Texts,
         good: Texts | None,
-        local_network: tuple[Span, ...] | None,
+        local_network: LocalNetwork | None,
         sets: Lookup = no_sets,
         *,
         is_confirmed: bool = True,

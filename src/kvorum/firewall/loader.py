@@ -34,10 +34,11 @@ from kvorum.firewall.chains import Needs
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import Chooser, Files, Texts
-from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, LOCAL_NETWORK, HostOptions, Span
+from kvorum.firewall.model import CLUSTER_FILE, GUEST_FILE, HOST_FILE, HostOptions, Span
 from kvorum.firewall.packet_log import PacketLog
 from kvorum.firewall.parse import parse_cluster, parse_guest
 from kvorum.firewall.plan import Compiler, Plan, running_ports
+from kvorum.firewall.resolve import local_spans
 from kvorum.firewall.tables import Tables
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
@@ -263,10 +264,7 @@ class Loader:
     def local_network(self, found: needs.Surroundings) -> tuple[Span, ...]:
         """Returns the value of the alias ``local_network``. This may parse cluster.fw."""
         cluster = self.files.cluster if self.files else parse_cluster(Edit(self._store).text(CLUSTER_FILE))
-        alias = cluster.aliases.get(LOCAL_NETWORK)
-        if alias and alias.line:
-            return (alias.span,) if alias.span else ()
-        return found.local_network
+        return local_spans(cluster, found.local_network)
 
     @property
     def is_stopped(self) -> bool:

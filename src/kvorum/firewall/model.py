@@ -207,6 +207,14 @@ class Alias(Record, frozen=True):
     """The other nodes' addresses, if this is ``local_network`` and the nodes' network is public."""
 
 
+class LocalNetwork(Record, frozen=True):
+    """What ``local_network`` means on one node, unless cluster.fw defines it."""
+
+    spans: tuple[Span, ...] = ()
+    public: Span | None = None
+    """The node's subnet, if that is public. It replaces ``spans`` if the IP set ``management`` lists it."""
+
+
 class Member(Record, frozen=True):
     """A line of an IP set."""
 

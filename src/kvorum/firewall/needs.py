@@ -25,7 +25,7 @@ from kvorum.core.transfer_ports import KERNELS_RANGE
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.firewall import vnets
 from kvorum.firewall.chains import Needs, ports
-from kvorum.firewall.model import TCP, UDP, Service, Span
+from kvorum.firewall.model import TCP, UDP, LocalNetwork, Service, Span
 from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged, network
 from kvorum.ha.settings import config as ha_config
@@ -178,8 +178,7 @@ class Surroundings:
     """The result of ``Surveyor.survey``."""
 
     needs: Needs
-    local_network: tuple[Span, ...]
-    """The value of the alias ``local_network``, unless cluster.fw defines it."""
+    local_network: LocalNetwork
     addresses: tuple[str, ...]
     """This node's addresses."""
 
@@ -225,9 +224,9 @@ class Surveyor:
         )
         links = host.links(map(str, own))
         public = [each for each in links if host.is_public(each)]
-        local_network = tuple(network(str(each.network)) for each in links[:1])
+        local_network = LocalNetwork(tuple(network(str(each.network)) for each in links[:1]))
         if links[:1] == public[:1] != []:
-            local_network = merged([*own, *self._spans(found.peers)])
+            local_network = LocalNetwork(merged([*own, *self._spans(found.peers)]), local_network.spans[0])
         tokens = join_token.Tokens.read(text(join_token.FILE)).rows
         first, last = Needs().cluster_ports[0]
         other_ports = [(port, port) for port in found.udp_ports if not first <= port <= last]

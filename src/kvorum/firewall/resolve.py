@@ -12,6 +12,7 @@ from kvorum.firewall.model import (
     ICMP,
     ICMPV6,
     LOCAL_NETWORK,
+    MANAGEMENT,
     Action,
     Addresses,
     Alias,
@@ -22,6 +23,7 @@ from kvorum.firewall.model import (
     GuestFirewall,
     HostFirewall,
     IpSet,
+    LocalNetwork,
     Member,
     Name,
     Rule,
@@ -38,10 +40,10 @@ NOWHERE = Span(0, 0, 0)
 
 
 def resolve_cluster(
-    file: ClusterFirewall, local_network: tuple[Span, ...] | None = None, sets: Lookup = no_sets
+    file: ClusterFirewall, local_network: LocalNetwork | None = None, sets: Lookup = no_sets
 ) -> ClusterFirewall:
     """Resolves cluster.fw. ``local_network`` is the value of that alias unless the file defines it."""
-    first, *further = local_network or (NOWHERE,)
+    first, *further = local_spans(file, local_network or LocalNetwork()) or (NOWHERE,)
     aliases = {LOCAL_NETWORK: Alias(LOCAL_NETWORK, first, further=tuple(further)), **file.aliases}
     names = Names(replace(file, aliases=aliases))
     file = replace(file, aliases=aliases, ipsets=names.resolved_sets(file.ipsets))
@@ -49,6 +51,16 @@ def resolve_cluster(
     groups = {name: replace(group, rules=names.rules(group.rules)) for name, group in file.groups.items()}
     rules = names.rules(file.rules)
     return replace(file, rules=rules, groups=groups, problems=in_order((*file.problems, *names.problems)))
+
+
+def local_spans(file: ClusterFirewall, local: LocalNetwork) -> tuple[Span, ...]:
+    """Returns the addresses of ``local_network``."""
+    if (alias := file.aliases.get(LOCAL_NETWORK)) and alias.line:
+        return (alias.span,) if alias.span else ()
+    members = file.ipsets[MANAGEMENT].members if MANAGEMENT in file.ipsets else ()
+    if local.public and any(each.value == local.public and not each.nomatch for each in members):
+        return (local.public,)
+    return local.spans
 
 
 def resolve_host(file: HostFirewall, cluster: ClusterFirewall, sets: Lookup = no_sets) -> HostFirewall:

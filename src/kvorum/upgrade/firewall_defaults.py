@@ -128,15 +128,8 @@ def _keep_local_network(edit: Edit) -> None:
         like = next((each.network for each in public if each.version == address.version), None)
         if like and address.is_global:
             former.append(ipaddress.ip_network((address, like.prefixlen), strict=False))
-    former = list(dict.fromkeys(former))
-    files = [f"firewall/{name}" for name in store.names("firewall") if name.endswith(".fw")]
-    files += [f"nodes/{node}/host.fw" for node in store.names("nodes")]
-    # An alias has one network, and ends the access of all others.
-    as_alias = links[0] in public and (
-        len(former) == 1 or any(LOCAL_NETWORK in edit.text(path).lower() for path in files)
-    )
-    networks = [values.network(str(each)) for each in former if as_alias or each.is_global]
-    admit_networks(edit, networks, as_alias=as_alias)
+    networks = [values.network(str(each)) for each in dict.fromkeys(former) if each.is_global]
+    admit_networks(edit, networks, as_alias=len(set(former)) == 1)  # an alias has only one network
 
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -12,8 +12,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from kvorum.core.errors import NoQuorum
+from kvorum.core.memo import Memo
 from kvorum.core.reconciler import Signal, until
-from kvorum.store import Membership, Store
+from kvorum.store import File, Membership, Store
+from kvorum.upgrade import zone_peers
 
 _REASON = "the settings of an earlier release are not migrated yet; if this lasts, see pvedaemon's log"
 
@@ -25,11 +27,21 @@ class HeldStore:
         self._store = store
         self._is_held = True
         self._released = Signal()
+        self._networks = Memo[tuple[File | None, object], File | None](
+            lambda given: zone_peers.as_migrated(store, given[0])
+        )
 
     def release(self) -> None:
         """Show the store as it is from now on."""
         self._is_held = False
         self._released.notify()
+
+    def read(self, path: str) -> File | None:
+        """See ``Store.read``. The networks have today's form, because they are set up without quorum too."""
+        file = self._store.read(path)
+        if self._is_held and path == zone_peers.FILE:
+            return self._networks.of((file, self._store.membership.members))
+        return file
 
     @property
     def membership(self) -> Membership:

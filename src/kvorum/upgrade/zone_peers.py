@@ -7,7 +7,10 @@ import ipaddress
 import socket
 from collections.abc import Callable, Iterator
 
-from kvorum.store import Edit, Store, openings
+from msgspec.structs import replace
+
+from kvorum.core.errors import KvorumError
+from kvorum.store import Edit, File, Store, openings
 
 FILE = "sdn/.running-config"
 _OLD_MARK = '"kvorum": 1,'
@@ -17,6 +20,23 @@ def changes(store: Store) -> Iterator[Callable[[Edit], None]]:
     """Yields the change of the networks in force, if an earlier release has written them."""
     if _OLD_MARK in Edit(store).text(FILE):
         yield _name_peers
+
+
+def as_migrated(store: Store, file: File | None) -> File | None:
+    """Returns the networks in force as the migration will write them, but with their present version.
+
+    A node can't migrate without quorum, and must keep its tunnels meanwhile.
+    """
+    if file is None or _OLD_MARK not in file.text:
+        return file
+    from kvorum.network.vnets import config
+
+    try:
+        _name_peers(preview := Edit(store))
+    except (ValueError, KvorumError):  # the list of problems has the damaged file
+        return file
+    entries, version = config.decode_running(preview.text(FILE))[0], config.decode_running(file.text)[1]
+    return replace(file, data=config.encode_running(entries, version).encode())
 
 
 def _name_peers(edit: Edit) -> None:

@@ -20,6 +20,7 @@ from kvorum.firewall.model import (
     Direction,
     GroupRule,
     GuestFirewall,
+    LocalNetwork,
     Name,
     RateLimit,
     Rule,
@@ -166,7 +167,7 @@ def test_a_guests_name_hides_the_clusters_except_in_groups() -> None:
 
 
 def test_the_local_network_needs_no_definition() -> None:
-    cluster = resolve_cluster(parse_cluster(""), (network("10.1.0.0/16"),))
+    cluster = resolve_cluster(parse_cluster(""), LocalNetwork((network("10.1.0.0/16"),)))
     (only,) = resolve_host(parse_host("[RULES]\nIN ACCEPT -source local_network\n"), cluster).rules
     assert isinstance(only, Rule) and only.source and only.source.spans == (network("10.1.0.0/16"),)
 

@@ -168,6 +168,26 @@ async def test_a_public_subnet_keeps_its_access_until_it_is_closed(cluster: Clus
     assert await managers() == [not listed, True]
 
 
+async def test_rules_keep_each_nodes_own_subnet_as_local_network(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    links, rules = ("192.88.99.1", "192.88.99.130"), "[RULES]\nIN ACCEPT -source local_network\n"
+    await cluster.upgraded(IN_FORCE | {DC: ON + rules}, links=links)
+
+    async def admitted(node: int) -> list[bool]:
+        """Says for a neighbour of each node whether the rule on one node admits it."""
+        host = needs.Host((ip_interface(f"{links[node]}/26"),), (links[node],), "", (), (32768, 60999))
+        monkeypatch.setattr(needs.Host, "read", lambda folder: host)
+        monkeypatch.setattr(MemoryStore, "node", f"n{node + 1}")
+        await cluster.loader.sync()
+        spans = cluster.loader.files.cluster.rules[0].source.spans
+        return [any(ip_address(each) + 9 in span for span in spans) for each in links]
+
+    assert [await admitted(0), await admitted(1)] == [[True, False], [False, True]]
+    await cluster.close()
+    assert await admitted(1) == [False, False]
+
+
 @pytest.mark.parametrize("links", [PUBLIC, ("10.0.0.1", "10.0.0.2")])
 async def test_a_network_over_public_addresses_gets_its_peers_named(cluster: Cluster, links) -> None:
     files = {
@@ -176,15 +196,17 @@ async def test_a_network_over_public_addresses_gets_its_peers_named(cluster: Clu
         "nodes/n2/lxc/200.conf": "net0: name=eth0,bridge=lab\n",
     }
     running = config.encode_running(config.read(lambda path: files.get(path, "")), 1)
-    await cluster.upgraded(
+    await cluster.with_files(
         files | {config.RUNNING: running.replace('"kvorum": 2', '"kvorum": 1')}, links=links
     )
     ends, is_public = {"n1": ip_address(links[0]), "n2": ip_address(links[1])}, links == PUBLIC
 
     def exposed() -> list[tuple[str, str]]:
-        vnets = applied(cluster.store).vnets
+        vnets = applied(cluster.upgrade.store).vnets
         return [(name, node) for name in vnets for node in ends if checks.exposed(vnets[name], node, ends)]
 
+    assert not exposed(), "a node without quorum can't migrate yet, and must keep its tunnels"
+    await cluster.upgrade.migrate_store()
     assert not exposed() and cluster.open == ["zone:lab"] * is_public
     assert (",".join(links) in cluster.text("sdn/zones.cfg")) == is_public
     if is_public:
@@ -196,7 +218,8 @@ async def test_a_network_over_public_addresses_gets_its_peers_named(cluster: Clu
 
 
 @pytest.mark.parametrize(
-    "rules", [ON, "[OPTIONS]\r\nEnable = yes", "[OPTIONS]\nenable: 0\n", "[RULES]\n", ""]
+    "rules",
+    [ON, "[OPTIONS]\r\nEnable = yes", "[OPTIONS]\nenable: 0\n", "[OPTIONS]\n# enable: on\n", "[RULES]\n", ""],
 )
 def test_only_an_old_backup_gets_its_unfiltered_cards_written_out(rules: str) -> None:
     settings = {"net0": "virtio", "net1": "virtio,firewall=1", "memory": "64"}
