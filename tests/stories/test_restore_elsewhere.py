@@ -9,11 +9,14 @@ from unittest import mock
 
 import psutil
 import pytest
+from memory_store import MemoryStore
 from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes, until
 
 from kvorum.backup.restore import remote
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.operations import beside
+from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import identities
 
 
@@ -101,6 +104,45 @@ async def test_a_restore_beside_the_original_makes_no_twin(three_nodes: ThreeNod
     for vmid in (100, 102):
         await nodes.run("DELETE", f"/nodes/n3/qemu/{vmid}")
     assert await own(103, start=0) == original
+
+
+@pytest.mark.parametrize(
+    ("other", "clashes"),
+    [
+        ("net1: name=eth0,bridge=vmbr0,tag=7,ip=192.0.2.5/25", True),
+        ("net0: virtio,tag=7,bridge=vmbr0\nipconfig0: ip6=2001:DB8:0::5/64", True),
+        ("net0: name=eth0,bridge=vmbr0,tag=7,ip=192.0.2.6/24,gw=192.0.2.5", False),
+        ("net0: name=eth0,bridge=vmbr0,ip=192.0.2.5/24", False),
+        ("net0: name=eth0,bridge=vmbr0,tag=7,ip=192.0.2.5/24\ntemplate: 1", False),
+    ],
+)
+async def test_a_restore_leaves_a_fixed_address_to_the_guest_that_has_it(other: str, clashes: bool) -> None:
+    saved = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,tag=7\nipconfig0: ip=192.0.2.5/24,ip6=2001:db8::5/64"
+    store = MemoryStore("n1")
+    await store.write("nodes/n1/lxc/200.conf", other)
+    options = await beside.decided(store, RestoreOptions(100, "backup"), saved)
+    assert options.is_beside == clashes and not options.unique, "nobody else has its MAC address"
+
+
+async def test_clones_and_restores_change_only_the_tags_that_their_user_may_change(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes, anna = three_nodes, {"user": "anna@pve"}
+    await nodes.create(100, "n3", scsi0="shared:0.01,format=raw", tags="prod;web")
+    backup = {"archive": await backed_up(nodes, 100, "0")}
+    await nodes.call("PUT", "/cluster/options", {"registered-tags": "prod;billing"})
+    await nodes.call("POST", "/access/users", {"userid": "anna@pve"})
+    for path, role in (("/vms", "PVEVMAdmin"), ("/storage", "PVEDatastoreUser")):
+        await nodes.call("PUT", "/access/acl", {"path": path, "users": "anna@pve", "roles": role})
+    await nodes.run("POST", "/nodes/n3/qemu/100/clone", {"newid": 101}, **anna)
+    await nodes.run("POST", "/nodes/n3/qemu", {**backup, "vmid": 102}, **anna)
+    await nodes.run("POST", "/nodes/n3/qemu/100/clone", {"newid": 103})
+    await nodes.call("PUT", "/nodes/n3/qemu/100/config", {"tags": "billing;db"})
+    await nodes.run("POST", "/nodes/n3/qemu", {**backup, "vmid": 100, "force": 1}, **anna)
+    tags = [nodes.config(vmid).text("tags") for vmid in range(100, 104)]
+    assert tags == ["billing;web", "web", "web", "prod;web"]
+    with pytest.raises(PermissionDenied, match="restricts the tag"):
+        await nodes.call("POST", "/nodes/n3/qemu", {**backup, "vmid": 104, "tags": "prod"}, **anna)
 
 
 async def test_a_templates_backup_gives_a_template(three_nodes: ThreeNodes) -> None:

@@ -36,3 +36,17 @@ async def test_a_containers_restore_makes_no_twin(cluster: ThreeNodes) -> None:
     assert "onboot" not in copy and "ip=dhcp" in copy["net0"]
     shared = {*original["net0"].split(",")} & {*copy["net0"].split(",")}
     assert shared == {"name=eth0", "bridge=vmbr0", "type=veth"}
+
+
+@needs_mounts
+async def test_a_containers_clone_and_restore_lack_the_registered_tags(cluster: ThreeNodes) -> None:
+    await create(cluster, node="n3", tags="prod")
+    backup = {"ostemplate": await backed_up(cluster, 200, "0"), "restore": 1}
+    await cluster.call("PUT", "/cluster/options", {"registered-tags": "prod"})
+    await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
+    for path, role in (("/vms", "PVEVMAdmin"), ("/storage", "PVEDatastoreUser")):
+        await cluster.call("PUT", "/access/acl", {"path": path, "users": "anna@pve", "roles": role})
+    await cluster.run("POST", "/nodes/n3/lxc", {**backup, "vmid": 201}, user="anna@pve")
+    await cluster.run("POST", "/nodes/n3/lxc/200/clone", {"newid": 202}, user="anna@pve")
+    for vmid in (201, 202):
+        assert "tags" not in await cluster.call("GET", f"/nodes/n3/lxc/{vmid}/config")

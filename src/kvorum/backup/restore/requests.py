@@ -21,7 +21,14 @@ from kvorum.operations.clone.template import Templates
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
-from kvorum.operations.rights import Request, check_rights, check_target, kept_for_root, restored_filter
+from kvorum.operations.rights import (
+    Request,
+    allowed_tags,
+    check_rights,
+    check_target,
+    kept_for_root,
+    restored_filter,
+)
 from kvorum.operations.snapshots import undo
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
@@ -66,6 +73,7 @@ class RestoreWork(Restoring):
             prepared = replace(prepared, identity=identity)
         else:
             prepared = _with_kept_settings(ctx, prepared, config)
+        prepared = _with_allowed_tags(ctx, prepared, config)
         source = vmid if identity and identity == identities.token_of(ctx.store, vmid) else None
         check_rights(
             ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
@@ -119,3 +127,10 @@ def _with_kept_settings(ctx: Context, prepared: Prepared, config: VmConfig) -> P
         warnings=(*plan.warnings, *warnings, *filter.warnings),
     )  # fmt: skip
     return replace(prepared, plan=plan)
+
+
+def _with_allowed_tags(ctx: Context, prepared: Prepared, config: VmConfig | None) -> Prepared:
+    settings = dict(prepared.plan.settings)
+    if tags := allowed_tags(ctx, settings.pop("tags", ""), config):
+        settings["tags"] = tags
+    return replace(prepared, plan=replace(prepared.plan, settings=settings))

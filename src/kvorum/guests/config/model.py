@@ -72,6 +72,10 @@ class GuestConfig(ABC):
         """
         return self.with_document(self.document.edit(changes, delete))
 
+    def with_tags(self, tags: str) -> Self:
+        """Returns a copy with these tags, or without the setting."""
+        return self.edit({"tags": tags}) if tags else self.edit({}, frozenset({"tags"}))
+
     def with_document(self, document: Document) -> Self:
         """Returns a new configuration for this guest, with the settings from ``document``."""
         if document == self.document:

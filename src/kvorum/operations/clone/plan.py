@@ -47,6 +47,8 @@ class CloneOptions:
     pool: str = ""
     mac_prefix: str = MAC_PREFIX
     """The prefix of the new MAC addresses for the clone's network cards."""
+    tags: str | None = None
+    """The clone's tags. ``None`` means those of the original."""
 
     def linked(self, config: GuestConfig) -> bool:
         """Returns whether the clone's disks are linked to those of the original."""
@@ -153,6 +155,7 @@ def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConf
         settings["description"] = notes
     drives(config, options.snapshot)
     clone = type(config).parse(options.newid, "", file).edit(settings)
+    clone = clone if options.tags is None else clone.with_tags(options.tags)
     return tree.with_raw_lines(clone, tree.raw_lines(config, options.snapshot))
 
 

@@ -16,7 +16,7 @@ from kvorum.operations.clone import plan
 from kvorum.operations.clone.clone import Clones
 from kvorum.operations.clone.plan import CloneOptions
 from kvorum.operations.rate import rate_kib_s
-from kvorum.operations.rights import Request, check_rights, check_target
+from kvorum.operations.rights import Request, allowed_tags, check_rights, check_target
 from kvorum.operations.snapshots.disks import Conversion, Disks
 from kvorum.operations.volumes.preconditions import check_volumes
 from kvorum.storage import Storages
@@ -46,6 +46,7 @@ async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Wor
     targets |= {options.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
     original, raw = plan.original(config, options.snapshot), tree.raw_lines(config, options.snapshot)
     check_rights(ctx, replace(request, inherited=original, raw=raw, storages=targets))
+    options = replace(options, tags=allowed_tags(ctx, original.get("tags", "")))
     volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
     await check_volumes(ctx.service(Storages), volumes)
 

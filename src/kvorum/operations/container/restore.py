@@ -26,6 +26,7 @@ from kvorum.operations.rate import RateLimiter, rate_kib_s
 from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
 from kvorum.operations.rights import (
     Request,
+    allowed_tags,
     check_target,
     kept_for_root,
     restored_filter,
@@ -127,6 +128,7 @@ async def work(
     if present is not None and (whole := with_lines_kept_for_root(ctx, config, present)) != config:
         warnings.append("the container keeps its raw lines, because only root can remove them")
         config = whole
+    config = config.with_tags(allowed_tags(ctx, config.text("tags"), present))
     filter = restored_filter(ctx, config.settings, rules, present)
     warnings += filter.warnings
     config = config.edit(with_macs({**config.settings, **filter.cards}, mac_prefix(ctx)))

@@ -18,10 +18,12 @@ from kvorum.operations.rights.requests import (
     kept_for_root,
     with_lines_kept_for_root,
 )
+from kvorum.operations.rights.tags import allowed_tags
 
 __all__ = [
     "MAY_CLONE",
     "Request",
+    "allowed_tags",
     "check_image",
     "check_may_create",
     "check_rights",

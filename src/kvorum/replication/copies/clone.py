@@ -88,6 +88,7 @@ async def clone_copy(
     name: str = "",
     as_itself: bool = False,
     identity: str = "",
+    tags: str | None = None,
     who: str,
     log: TaskLog,
 ) -> None:
@@ -95,6 +96,7 @@ async def clone_copy(
 
     With ``as_itself``, the new guest replaces one that no longer exists, and has its name and its network.
     It also gets that guest's ``identity``, so that the other copies and the backups stay its own.
+    ``tags`` replace the original's.
     """
     manager.gate.check_quorum()
     manager.check_unused(newid)
@@ -114,6 +116,7 @@ async def clone_copy(
         if as_itself:
             new = new.edit(own_settings(config), frozenset({"name", "hostname"}) - config.settings.keys())
             new = tree.with_raw_lines(new, tree.raw_lines(config))
+        new = new if tags is None else new.with_tags(tags)
         for warning in warnings:
             log.warn(warning)
         passwords, rules = manager.registry.passwords(config.vmid), firewall.read(manager.store, config.vmid)

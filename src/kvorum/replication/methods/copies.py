@@ -40,7 +40,7 @@ from kvorum.interface import (
 )
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.rights import Request, allowed_tags, check_rights
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import clone, rights
 from kvorum.replication.copies.deletion import Deletion
@@ -294,6 +294,7 @@ async def _new_vm(ctx: Context, request: Request, copy: KeptCopy) -> Work:
                 source = await ctx.service(Recoveries).original(vmid, copy.id)
             await clone.clone_copy(
                 manager, storages, unfinished, source, newid, as_itself=as_itself,
+                tags=allowed_tags(ctx, source.config.text("tags")),
                 identity=copy.identity if as_itself else "", who=who, log=log,
             )  # fmt: skip
         if request.pool:
