@@ -70,6 +70,14 @@ class Backups:
     pinned: set[tuple[int, str]] = field(default_factory=set)
     boots: dict[tuple[int, str], bool] = field(default_factory=dict)
     """The result of each tested backup."""
+    present: dict[int, int] = field(default_factory=dict)
+    """The step that has created the guest with each id. That is unknown for a guest that has come back."""
+    guests: dict[tuple[int, str], int | None] = field(default_factory=dict)
+    """What ``present`` had for each backup's guest."""
+
+    def may_share_guest(self, one: Holding, other: Holding) -> bool:
+        """Returns ``False`` for the backups of two guests that had the same id."""
+        return len({self.guests.get(one.state), self.guests.get(other.state)} - {None}) < 2
 
 
 class Ledger:
@@ -80,6 +88,8 @@ class Ledger:
         self.retention: dict[str, Rules] = {}
         """The rules of each replication job."""
         self.backups = Backups()
+        self.kept: set[tuple[int, str]] = set()
+        """The snapshots that the user has taken, or has kept with a note. Their listing can't end that."""
         self.births: dict[tuple[int, str], Birth] = {}
         self.steps = 0
         self.rescued_in = 0
@@ -169,6 +179,8 @@ class Ledger:
         """Returns until when a holding's mark must stay."""
         if holding in self._replaced:
             return self._replaced[holding]
+        if holding.state in self.kept and not holding.node:
+            return math.inf
         owed, birth = self._owed.get(holding, -math.inf), self.births[holding.state]
         if holding.is_expendable:
             return owed
@@ -201,6 +213,7 @@ class Ledger:
             each
             for each in found
             if (each.kind, each.vmid, each.storage) == (copy.kind, copy.vmid, copy.storage)
+            and known.may_share_guest(each, copy)
             and (has_failed or known.boots.get(each.state) is not False)
         ]
         if copy.state in known.pinned:

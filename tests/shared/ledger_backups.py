@@ -42,11 +42,12 @@ class BackupOperations(User):
             listed = {(self._vmid, state_name(e)) for e in await self._reader.backups(self._vmid)}
             new = listed - known.makers.keys()
             known.makers |= dict.fromkeys(new, maker)
+            known.guests |= dict.fromkeys(new, known.present.get(self._vmid))
         known.pinned |= new if is_pinned else set()
         place = storage, "" if storage == "shared" else self._node
         self.outcomes.expect_made(
             self._vmid,
-            self.outcomes.attached(self._vmid),
+            {each for each in self.outcomes.attached(self._vmid) if not self._is_excluded(each[0])},
             "backup",
             lambda each: each.state in new and (each.storage, each.node) == place,
         )

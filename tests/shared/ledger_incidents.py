@@ -76,6 +76,7 @@ class Incidents(User):
         await self._site.boot_alone(node)
         self._api.away.remove(node)
         self._ledger.retention = retention
+        self._ledger.backups.present.clear()
         self._ledger.rescued_in = self._ledger.steps + 1
         births = self._ledger.births
         self._ledger.replace(lambda each: each.kind == "snapshot" and births[each.state].step > slept_in)

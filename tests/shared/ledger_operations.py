@@ -30,11 +30,14 @@ _LOST = "All later changes are lost"
 _GO_BACK_ANYWAY = ("detached", "overwritten", "other-key")
 """These sentences of a plan name a disk, but don't say that it stays as it is."""
 _BULK = "128k 896k"
-"""The part of a VM's disk that lies behind its mark."""
+"""A part of a VM's disk that no mark uses."""
 
 
 class Operations(BackupOperations, Incidents):
     """Has a method for each of ``ledger_plan.OPERATIONS``."""
+
+    share_of_guests_writes = 0.1
+    """Another tool's write is faster, but the next copy then reads the whole disk instead of its changes."""
 
     # Guests
 
@@ -50,6 +53,7 @@ class Operations(BackupOperations, Incidents):
             settings |= {"vga": "none", "scsihw": "virtio-scsi-pci"}
         await self._do("POST /nodes/{node}/{type}", {"vmid": self._vmid, "memory": 32, **settings}, node=node)
         self._seen.node = node
+        self._ledger.backups.present[self._vmid] = self._ledger.steps
         for key in keys if self._type == "lxc" and self._site.has_qcow2 else ():
             move = {
                 "volume": key,
@@ -91,10 +95,12 @@ class Operations(BackupOperations, Incidents):
             self.outcomes.note_write(self._vmid, key, mark)
         if self._type == "lxc":
             await self._write_files(marks, runs=runs)
-        elif runs or not await self._write_as_tool(
-            {disks[key]: write_commands(mark) for key, mark in marks.items()}
-        ):
-            await self._write_as_guest(marks, runs=runs)
+        else:
+            commands = {
+                key: write_commands(marks[key], (m for k, m in attached if k == key)) for key in marks
+            }
+            if runs or not await self._write_as_tool({disks[key]: commands[key] for key in commands}):
+                await self._write_as_guest(commands, runs=runs)
         self._release_volumes(disks.values(), self._node)
 
     async def _write_files(self, marks: Mapping[str, int], *, runs: bool) -> None:
@@ -107,8 +113,8 @@ class Operations(BackupOperations, Incidents):
 
     async def _write_as_tool(self, commands: Mapping[str, list[str]]) -> bool:
         """Mostly saves the start of a VM. Returns ``False`` if not, as when a run has locked an image."""
-        if not self._site.has_qcow2 or self._maybe("as-guest", 0.1):  # a write to a device may go unnoticed
-            return False
+        if not self._site.has_qcow2 or self._maybe("as-guest", self.share_of_guests_writes):
+            return False  # a write to a device may go unnoticed
         for volume, lines in commands.items():
             async with self._site.opened(self._node, volume) as path:
                 options = "-f", path.suffix[1:], "--discard=unmap", *(f"--cmd={line}" for line in lines)
@@ -120,11 +126,11 @@ class Operations(BackupOperations, Incidents):
                     return False
         return True
 
-    async def _write_as_guest(self, marks: Mapping[str, int], *, runs: bool) -> None:
+    async def _write_as_guest(self, commands: Mapping[str, list[str]], *, runs: bool) -> None:
         if not runs:
             await self._do("POST /nodes/{node}/{type}/{vmid}/status/start")
-        for key, mark in marks.items():
-            for command in write_commands(mark):
+        for key, lines in commands.items():
+            for command in lines:
                 line = {"command": f'qemu-io -d {key} "{command}"'}
                 said = await self._api.call("POST", f"/nodes/{self._node}/qemu/{self._vmid}/monitor", line)
                 assert not said.strip(), said
@@ -148,6 +154,7 @@ class Operations(BackupOperations, Incidents):
             raise NotNow
         await self._stop()
         await self._do("POST /nodes/{node}/{type}/{vmid}/clone", {"newid": CLONE})
+        self._ledger.backups.present[CLONE] = self._ledger.steps
 
     async def _make_template(self) -> None:
         await self._stop()
@@ -158,6 +165,7 @@ class Operations(BackupOperations, Incidents):
         jobs = await self._jobs()
         options = {"purge": True, "destroy-unreferenced-disks": self._maybe("unreferenced", 0.3)}
         await self._do("DELETE /nodes/{node}/{type}/{vmid}", options)
+        self._ledger.backups.present.pop(self._vmid, None)
         self._release_volumes(disks_in(self._seen.config).values(), self._node)
         self._release_states(self._entries("snapshot"))
         for job in jobs:
@@ -195,6 +203,13 @@ class Operations(BackupOperations, Incidents):
         parts = [each for each in self._seen.config[key].split(",") if each != "ro=1"]
         await self._stop()
         await self._set({key: ",".join(parts if self._is_read_only(key) else [*parts, "ro=1"])})
+
+    async def _exclude(self) -> None:
+        """Leave a disk out of backups, or include it again."""
+        key = self._choose("key", (key for key in self._disks() if key != KEYS[self._type][0]))
+        parts = [each for each in self._seen.config[key].split(",") if not each.startswith("backup=")]
+        await self._stop()
+        await self._set({key: ",".join([*parts, f"backup={int(self._is_excluded(key))}"])})
 
     async def _detach(self) -> None:
         key = self._choose("key", (key for key in self._disks() if key != KEYS[self._type][0]))
@@ -299,6 +314,7 @@ class Operations(BackupOperations, Incidents):
     async def _snapshot(self) -> None:
         name = f"s{next(self._numbers)}"
         await self._do("POST /nodes/{node}/{type}/{vmid}/snapshot", {"snapname": name})
+        self._ledger.kept.add((self._vmid, name))
         marks = {each for each in self.outcomes.attached(self._vmid) if not self._is_read_only(each[0])}
         self.outcomes.expect_made(self._vmid, marks, "snapshot", lambda each: each.name == name)
 
@@ -308,10 +324,15 @@ class Operations(BackupOperations, Incidents):
         self._release_states([entry])
 
     async def _keep_point(self) -> None:
-        """Make an ordinary snapshot of a restore point in the guest's disks."""
-        entry = self._choose_entry(e for e in self._entries("snapshot") if e["kind"] == "restore-point")
+        """Keep a state in the guest's disks that would expire, by giving it a note."""
+        entry = self._choose_entry(
+            e
+            for e in self._entries("snapshot")
+            if e["kind"] == "restore-point" or e.keys() & {"expires", "job"}
+        )
         route = "PUT /nodes/{node}/{type}/{vmid}/snapshot/{snapname}/config"
         await self._do(route, {"description": "keep"}, snapname=entry["snapshot"])
+        self._ledger.kept.add((self._vmid, state_name(entry)))
 
     async def _volumes_of(self, entry: Row) -> list[str]:
         """Returns the volumes that a rollback to a snapshot writes. Another entry has none."""
@@ -332,6 +353,7 @@ class Operations(BackupOperations, Incidents):
         """Run a job that keeps two snapshots, or delete all that it has taken."""
         id = f"auto{self._vmid}"
         own = [each for each in self._entries("snapshot") if each["snapshot"].startswith(id)]
+        own = [each for each in own if (self._vmid, state_name(each)) not in self._ledger.kept]
         if own and self._maybe("delete", 0.3):
             await self._do("DELETE /kvorum/nodes/{node}/snapshot-jobs/{id}/snapshots", id=id)
             self._release_states(own)

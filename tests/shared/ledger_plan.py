@@ -23,7 +23,7 @@ OPERATIONS = {
     "roll-back-to-point": 3, "recover": 4, "go-back": 6, "snapshot-job": 2, "ha-move": 1,
     "ha-fail-over": 2, "replace-storage": 1, "read-only": 2, "pin": 1, "test-backup": 2, "delete-backup": 1,
     "delete-backup-job": 1, "damage": 1, "repair": 1, "undamage": 2, "pass-time": 6, "set-clock": 2,
-    "set-zone": 1, "switch-off": 3, "rescue": 2,
+    "set-zone": 1, "switch-off": 3, "rescue": 2, "exclude": 2,
 }  # fmt: skip
 """The weight of each operation. A script can also name the other methods of ``Operations``."""
 

@@ -11,6 +11,7 @@ import os
 import re
 import stat
 import subprocess
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -21,9 +22,12 @@ from ledger import Holding
 
 from kvorum.core.errors import KvorumError
 
-_BYTE, _LENGTH, _OFFSET = 199, 16, 64 << 10
-"""A mark is this byte so many times, and then its number as two digits to the base ``_BYTE``."""
-_MARK = re.compile(re.escape(bytes([_BYTE]) * _LENGTH) + b"(..)", re.DOTALL)
+_BYTE, _LENGTH = 199, 16
+"""Each half of a mark is this byte so many times, 0 or 1, and the mark's two digits to that base."""
+_HALF = re.compile(re.escape(bytes([_BYTE]) * _LENGTH) + b"([\0\1])(..)", re.DOTALL)
+_BLOCK, _PIECE, _PLACES = 64 << 10, 4 << 20, 3
+"""The halves lie on both sides of an offset at which every block, cluster and piece of a backup ends."""
+VM_DISK_GIB = (_PLACES * _PIECE + (1 << 20)) / (1 << 30)
 _DISK_KEY = re.compile(r"(scsi|sata|virtio|mp|unused)\d+|rootfs")
 _SHARED = ("shared", "san")
 _POINT = "replica-"
@@ -31,16 +35,30 @@ _POINT = "replica-"
 Marks = frozenset[int]
 
 
-def write_commands(mark: int) -> list[str]:
-    """Returns the commands of qemu-io that put a mark into a VM's disk."""
-    digits = (f"write -P {digit} {_OFFSET + _LENGTH + at} 1" for at, digit in enumerate(divmod(mark, _BYTE)))
-    return [f"write -P {_BYTE} {_OFFSET} {_LENGTH}", *digits, "flush"]
+def write_commands(mark: int, former: Iterable[int]) -> list[str]:
+    """Returns the commands of qemu-io that discard a VM disk's ``former`` marks, and write a new one.
+
+    The marks' places take turns. Otherwise, each write would mend a block that a copy has missed.
+    """
+    commands = [f"write -z -u {_offset(each) - _BLOCK} {2 * _BLOCK}" for each in former]
+    start, half = _offset(mark) - len(_half(mark, 0)), len(_half(mark, 0))
+    commands.append(f"write -P {_BYTE} {start} {2 * half}")
+    content = enumerate(_half(mark, 0) + _half(mark, 1), start)
+    return [*commands, *(f"write -P {byte} {at} 1" for at, byte in content if byte != _BYTE), "flush"]
+
+
+def _offset(mark: int) -> int:
+    return (1 + mark % _PLACES) * _PIECE
+
+
+def _half(mark: int, which: int) -> bytes:
+    return bytes([*[_BYTE] * _LENGTH, which, *divmod(mark, _BYTE)])
 
 
 def write_file(folder: Path, mark: int) -> None:
     """Put a mark into a container's volume. It replaces the former one in its block."""
     with os.fdopen(os.open(folder / "mark", os.O_RDWR | os.O_CREAT | os.O_SYNC, 0o644), "wb") as file:
-        file.write(bytes([*[_BYTE] * _LENGTH, *divmod(mark, _BYTE)]).ljust(4096))
+        file.write((_half(mark, 0) + _half(mark, 1)).ljust(4096))
 
 
 def disks_in(config: Row) -> dict[str, str]:
@@ -86,6 +104,8 @@ class Reader:
         """The restore points that go with the next run. Another remark may hide that later."""
         self._undoing: set[str] = set()
         """The restore points that were kept for a day. They lose that remark before they go."""
+        self._undo_snapshots: set[tuple[int, str]] = set()
+        """The snapshots that were taken before going back. With a new note, they look like any other."""
         self._backups: set[Holding] = set()
         self.damaged: tuple[str, str] | None = None
         """The storage and the ``Holding.node`` of a place with a damaged file. It keeps what it had."""
@@ -190,7 +210,14 @@ class Reader:
                 self._files[stamp] = await asyncio.to_thread(
                     _present_marks, path, self._site.shared / "read.raw"
                 )
+            self._check_whole(f"'{volume}' on {node}", self._files[stamp])
             return self._files[stamp]
+
+    def _check_whole(self, name: str, marks: Collection[int]) -> None:
+        """A VM's disk has one whole mark, or none. A container's free blocks may have further ones."""
+        if min(marks, default=0) < 0 or (self._type == "qemu" and len(marks) > 1):
+            found = (f"mark {each}" if each > 0 else f"half of mark {-each}" for each in sorted(marks))
+            raise Unavailable(f"{name} has {' and '.join(found)}, which no guest has written like that")
 
     # Earlier states
 
@@ -199,6 +226,8 @@ class Reader:
         if entry["kind"] == "disks" or "clone" not in entry["actions"]:  # such disks count as volumes
             return set()
         _, name, node = key
+        if "expires" in entry:
+            self._undo_snapshots.add((vmid, name))
         if self._states.get(key, ("",))[0] != _listing(entry):
             await self._read_state(vmid, entry)
         if has_job := copy.get("origin") in ("job", "former-job"):  # a new job takes a former one's over
@@ -210,7 +239,7 @@ class Reader:
         is_expendable = name in self._extras or copy.get("remark") == "spare"
         if copy.get("remark") == "undo":
             self._undoing.add(name)
-        is_undo = "expires" in entry or (name in self._undoing and bool(copy))
+        is_undo = self._is_undo_snapshot(vmid, entry) or (name in self._undoing and bool(copy))
         holding = Holding(0, entry["kind"], vmid, name, node, job, is_expendable, is_undo=is_undo)
         marks = self._states[key][1] if key in self._states else {}
         places = [holding]
@@ -221,6 +250,10 @@ class Reader:
         if not marks and entry["kind"] in ("restore-point", "backup"):  # blank disks displace older ones too
             return {replace(each, is_expendable=True) for each in places}
         return {replace(each, mark=mark, key=disk) for each in places for mark, disk in marks.items()}
+
+    def _is_undo_snapshot(self, vmid: int, entry: Row) -> bool:
+        was_one = entry["kind"] == "snapshot" and (vmid, state_name(entry)) in self._undo_snapshots
+        return was_one or "expires" in entry
 
     async def _read_state(self, vmid: int, entry: Row) -> None:
         key, node, marks = _key(vmid, entry), _node_of(entry), dict[int, str]()
@@ -237,14 +270,18 @@ class Reader:
         name, clone = f"the {entry['kind']} '{entry['id']}' of {vmid}", f"/nodes/{node}/{self._type}/{SPARE}"
         try:
             await self._clone(vmid, entry, node)
+            disks = {}
             for disk, volume in disks_in(await self._api.get(f"{clone}/config")).items():
                 async with self._site.opened(node, volume) as path:
-                    marks |= dict.fromkeys(_marks_in(path), disk)  # a new image has nothing but its content
+                    disks[disk] = _marks_in(path)  # a new image has nothing but its content
+                marks |= dict.fromkeys(disks[disk], disk)
             await self._api.run("DELETE", clone)
-            if "expires" in entry:
+            if self._is_undo_snapshot(vmid, entry):
                 marks = await self._detached_in(vmid, entry["snapshot"], node) | marks
         except (KvorumError, subprocess.CalledProcessError) as error:
             raise Unavailable(f"{name} can't be had: {error}") from None
+        for disk, found in disks.items():
+            self._check_whole(f"{disk} in {name}", found)
         _, before = self._states.pop(key, ("", marks))
         self._states[key] = listing, marks
         self.clones += 1
@@ -314,4 +351,6 @@ def _present_marks(image: Path, scratch: Path) -> Marks:
 
 
 def _marks_in(file: Path) -> Marks:
-    return Marks(high * _BYTE + low for high, low in _MARK.findall(file.read_bytes()))
+    """A mark with only one of its halves is negative."""
+    halves = {(which, high * _BYTE + low) for which, (high, low) in _HALF.findall(file.read_bytes())}
+    return Marks(mark if count == 2 else -mark for mark, count in Counter(m for _, m in halves).items())

@@ -7,7 +7,7 @@ TOURS = {
     "disks": """
         create; create guest=782; add-disk key=scsi2; resize; detach key=scsi2; attach; give-disk key=scsi2
         move-disk key=scsi1 storage=second; rescan; delete-disk key=unused0; replace-storage; clean-up
-        allocate; free volume=local:789/vm-789-disk-0.raw; clone; make-template; destroy guest=782
+        allocate; free volume=local:789/vm-789-disk-0.raw; exclude; clone; make-template; destroy guest=782
     """,
     "snapshots": """
         create; first: snapshot; write; snapshot-job; roll-back state=first; write

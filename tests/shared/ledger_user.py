@@ -16,7 +16,7 @@ from crossing_plan import Step
 from crossing_site import Client, Row
 from ledger import DAY_S, Choice, Ledger
 from ledger_outcomes import Outcomes
-from ledger_reader import Reader, Seen, disks_in, state_name
+from ledger_reader import VM_DISK_GIB, Reader, Seen, disks_in, state_name
 from ledger_site import LedgerSite
 
 T = TypeVar("T")
@@ -99,7 +99,7 @@ class User:
         storage = self._storage() if self._maybe("elsewhere", 0.3) else self._site.disk_storages["local"]
         if self._type == "lxc":
             return (volume or f"{storage}:{_CONTAINER_GIB}") + f",mp=/{key},backup=1" * (key != "rootfs")
-        return f"{volume or f'{storage}:0.001,format={self._format(storage)}'},discard=on"
+        return f"{volume or f'{storage}:{VM_DISK_GIB},format={self._format(storage)}'},discard=on"
 
     # What the cluster has
 
@@ -128,6 +128,9 @@ class User:
 
     def _is_read_only(self, key: str) -> bool:
         return "ro=1" in self._seen.config[key].split(",")
+
+    def _is_excluded(self, key: str) -> bool:
+        return "backup=0" in self._seen.config[key].split(",")
 
     async def _jobs(self) -> list[Row]:
         return [job for job in await self._api.get("/cluster/replication") if job["guest"] == self._vmid]
@@ -194,10 +197,12 @@ class User:
     def _replace_disks(self, entry: Row, *, are_kept: bool, further: Collection[str] = ()) -> None:
         """Give up the present content of a state's disks and of ``further`` volumes, now or after a day.
 
-        Any other disk stays for good. Without ``are_kept``, a detached one still stays for a day.
+        Any other disk stays for good, and so does one that backups leave out if the state is a backup.
+        Without ``are_kept``, a detached disk still stays for a day.
         """
         keys = {*self.outcomes.keys_of_same_disks(self._vmid, state_name(entry)), KEYS[self._type][0]}
         disks = disks_in(self._seen.config)
+        keys -= {key for key in disks if entry["kind"] == "backup" and self._is_excluded(key)}
         volumes = {*(volume for key, volume in disks.items() if key in keys), *further}
         self._ledger.replace(self._in_volumes(volumes, self._seen.node), kept_s=DAY_S)
         if not are_kept:

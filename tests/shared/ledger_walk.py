@@ -68,6 +68,8 @@ class LedgerWalk:
     async def run(self, *, steps: float = math.inf, seconds: float = math.inf) -> None:
         """Walk for some steps or seconds, then read all states again, and delete them. A finding ends it."""
         self._note(f"seed {self._seed}")
+        if self._seed % 4 == 0:
+            self._user.share_of_guests_writes = 1.0
         async with self._reporting():
             for step in ledger_plan.steps(self._seed, self._guests):
                 if self.steps >= steps or time.monotonic() - self._began > seconds:

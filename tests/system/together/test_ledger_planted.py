@@ -6,24 +6,31 @@ Each fault comes with a script, which passes without it, and with the finding th
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable
 from typing import NamedTuple
 from unittest.mock import AsyncMock
 
 import pytest
 from ledger_walk import Finding, aimed_walk
+from msgspec.structs import replace
+from plain_containers import needs_mounts, plain_runner  # noqa: F401
+from restic_repository import needs_restic
 from three_nodes import ThreeNodes
 
 from kvorum.backup.places.pruner import Pruner
 from kvorum.backup.restore import restore
+from kvorum.core import programs
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.container_config import ContainerConfig
 from kvorum.keep import periods
 from kvorum.keep.permit import NOTHING, Permit
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots import undo
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.qemu.tracking.tracker import Tracker
 from kvorum.replication.copies import old_history, point_snapshots
 from kvorum.replication.records import holds, replica
 from kvorum.replication.records.index import Index
@@ -38,6 +45,7 @@ class Fault(NamedTuple):
     plant: Plant
     script: str
     finding: str
+    has_containers: bool = False
 
 
 def returning(value: object, owner: object, name: str) -> Plant:
@@ -77,6 +85,55 @@ def ignore_pins(patch: pytest.MonkeyPatch) -> None:
     copies = Pruner.copies
     patch.setattr(Pruner, "copies", lambda *given: [c._replace(is_pinned=False) for c in copies(*given)])
     patch.setattr(attributes, "remove_sidecars", lambda *_: None)  # it would refuse a pinned file
+
+
+def hide_rollbacks(patch: pytest.MonkeyPatch) -> None:
+    @contextlib.asynccontextmanager
+    async def rolling_back(tracker, vmid, *_):
+        await tracker.settled(vmid)
+        yield {}
+        await tracker.restamp(vmid)
+
+    patch.setattr(Tracker, "rolling_back", rolling_back)
+
+
+_COUNT_PIECES_BY_LENGTH = """
+import runpy
+from kvorum.backup import pieces
+right, size = pieces.overlapped_pieces, pieces.PIECE_BYTES
+aligned = lambda extent: extent._replace(offset=extent.offset // size * size)
+pieces.overlapped_pieces = lambda extents, end: right(map(aligned, extents), end)
+runpy.run_module("kvorum.backup.worker", run_name="__main__")
+"""
+
+
+def drop_last_pieces(patch: pytest.MonkeyPatch) -> None:
+    worker = programs.worker
+    faulty = [sys.executable, "-c", _COUNT_PIECES_BY_LENGTH]
+    patch.setattr(
+        programs, "worker", lambda *given: faulty if given == ("kvorum.backup.worker",) else worker(*given)
+    )
+
+
+def mix_guests_with_one_id(patch: pytest.MonkeyPatch) -> None:
+    copies, prune = Pruner.copies, Pruner.prune_guest
+    patch.setattr(
+        Pruner, "copies", lambda self, at, found: copies(self, at, [replace(e, identity=None) for e in found])
+    )
+    patch.setattr(
+        Pruner, "prune_guest", lambda self, guest, *rest, **more: prune(self, (*guest[:2], ""), *rest, **more)
+    )
+
+
+def ignore_notes_of_undo_states(patch: pytest.MonkeyPatch) -> None:
+    described = tree.described
+    patch.setattr(
+        tree,
+        "described",
+        lambda config, name, text: (
+            config if tree.snapshot(config, name).until else described(config, name, text)
+        ),
+    )
 
 
 FAULTS = {
@@ -123,16 +180,49 @@ FAULTS = {
         "create two=0; back-up; add-disk; go-back keep=0",
         LOST.format(2),
     ),
+    "a replica misses a rollback": Fault(
+        hide_rollbacks,
+        "create two=0; replicate; snapshot; write as-guest=1; replicate; roll-back; write as-guest=1; "
+        "replicate",
+        "has mark 3 and mark 4",
+    ),
+    "restic lacks the end of a write across two pieces": Fault(
+        drop_last_pieces, "create two=0; back-up storage=local-restic", "has half of mark 1"
+    ),
+    "a restore destroys a container's volume that backups leave out": Fault(
+        lambda patch: patch.setattr(ContainerConfig, "left_out_of_backups", []),
+        "create; back-up; exclude; write; restore; outlast-undo",
+        LOST.format(3),
+        has_containers=True,
+    ),
+    "a guest prunes the backups of an earlier one with its id": Fault(
+        mix_guests_with_one_id,
+        "create two=0; back-up; destroy; create two=0; back-up rules=keep-last=1",
+        "mark 1 has lost the backup",
+    ),
+    "an undo state expires despite its new note": Fault(
+        ignore_notes_of_undo_states,
+        "create two=0; snapshot; write; go-back; keep-point; outlast-undo",
+        LOST.format(3),
+    ),
 }
-faults = pytest.mark.parametrize("fault", FAULTS.values(), ids=[name.replace(" ", "-") for name in FAULTS])
+
+
+def _case(name: str, fault: Fault) -> object:
+    marks = [needs_mounts] * fault.has_containers + [needs_restic] * ("restic" in fault.script)
+    return pytest.param(fault, id=name.replace(" ", "-"), marks=marks)
+
+
+faults = pytest.mark.parametrize("fault", [_case(*each) for each in FAULTS.items()])
 
 
 @faults
+@pytest.mark.usefixtures("plain_runner")
 async def test_the_ledger_finds(
     three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, fault: Fault
 ) -> None:
     fault.plant(three_nodes.patch)
     three_nodes.patch.setattr(Permit, "check", lambda *_: None)  # the gates would stop some of these faults
     with pytest.raises(Finding) as found:
-        await aimed_walk(three_nodes, caplog.records, fault.script)
+        await aimed_walk(three_nodes, caplog.records, fault.script, containers=fault.has_containers)
     assert fault.finding in found.value.finding, found.value
