@@ -193,7 +193,9 @@ def _step_units(part: str) -> Iterator[tuple[str, tuple[str, int]]]:
 
 def _several_times(part: str) -> str:
     """A comma lists the values of one field, so ``6:00,18:00`` means 06:00 and 06:18."""
-    hours, minutes = zip(*re.findall(r"(\d[\d,]*):(\d+)", part), strict=True)
+    first_hours, *between, last_minute = part.split(":")
+    hours = [first_hours, *(each.split(",")[1] for each in between)]
+    minutes = [*(each.split(",")[0] for each in between), last_minute]
     if len({*map(int, minutes)}) > 1:
         advice = "times with different minutes need a schedule each"
     else:

@@ -179,8 +179,8 @@ def _declared() -> Iterator[tuple[Path, Path]]:
         if len(fields) > 2 and not fields[0].startswith("#") and fields[1].startswith("/"):
             yield Path(mount_table.unescaped(fields[1])), file
     for file in ETC.glob("systemd/system/*.mount"):
-        if found := re.search(r"^Where *= *(/.*?) *$", text_in(file), re.MULTILINE):
-            yield Path(found[1]), file
+        if found := re.search(r"^Where *= *(/.*)", text_in(file), re.MULTILINE):
+            yield Path(found[1].rstrip()), file
 
 
 def _opt_out(entry: StorageEntry) -> str:
