@@ -2,20 +2,13 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection
-
-from kvorum.backup import snapshot_jobs
-from kvorum.backup.jobs import JOB_TYPE, checks, overdue, owners
-from kvorum.backup.jobs.coverage import selections
+from kvorum.backup.guest_jobs import GUEST_JOBS, without
+from kvorum.backup.jobs import checks, overdue, owners
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.core import plain_text
-from kvorum.core.sections import Section
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
 from kvorum.tasks import scheduler
 
-GUEST_JOBS = (JOB_TYPE, snapshot_jobs.JOB_TYPE)
-"""The types of jobs that select guests."""
 _LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync", "/kvorum/snapshot-jobs")
 _NODE = NodeOptions(
     ("node",),
@@ -42,25 +35,6 @@ def _remove_from_jobs(text: str, guest: RemovedGuest) -> str:
         lambda job: without(job, guest.vmid, keys) if job.type in GUEST_JOBS else job,
         scheduler.GUARDS.parse,
     )
-
-
-def without(job: Section, vmid: int, keys: Collection[str]) -> Section | None:
-    """Returns the job with a guest removed from the lists ``keys``.
-
-    Returns ``None`` if that guest was the only one that the job selected.
-    """
-    updated = job
-    for key in keys:
-        vmids = re.findall(r"[^,;\s]+", job.options.get(key, ""))
-        if str(vmid) not in vmids:
-            continue
-        if others := [other for other in vmids if other != str(vmid)]:
-            updated = updated.changed({key: ",".join(others)})
-        else:
-            # ``exclude`` implies ``all``. When ``exclude`` is removed, set ``all`` so that the job still
-            # selects all guests.
-            updated = updated.changed({"all": "1"} if key == "exclude" else {}, {key})
-    return updated if selections(updated.options) or updated is job else None
 
 
 def _remove_state(text: str, guest: RemovedGuest) -> str:

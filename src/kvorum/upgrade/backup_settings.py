@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-from kvorum.backup.cluster_files import GUEST_JOBS, without
+from kvorum.backup.guest_jobs import GUEST_JOBS, without
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile

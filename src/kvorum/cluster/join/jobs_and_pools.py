@@ -14,7 +14,7 @@ import msgspec
 
 from kvorum.access.files import user_cfg
 from kvorum.access.files.user_cfg import Pool, UserConfig
-from kvorum.backup.cluster_files import GUEST_JOBS
+from kvorum.backup.guest_jobs import GUEST_JOBS
 from kvorum.backup.jobs import coverage, owners
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.registry import owners as nodes_of
