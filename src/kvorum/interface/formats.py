@@ -49,7 +49,8 @@ _OCTET = "(?:25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])"
 _GROUP = "[0-9a-fA-F]{1,4}"
 _GROUPS = f"{_GROUP}(?::{_GROUP})*"
 IPV4 = rf"(?:{_OCTET}\.){{3}}{_OCTET}"
-IP_ADDRESS = rf"{IPV4}|(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
+IPV6 = rf"(?:{_GROUP}:){{7}}{_GROUP}|(?:{_GROUPS})?::(?:{_GROUPS})?"
+IP_ADDRESS = f"{IPV4}|{IPV6}"
 """A pattern for IPv4 and IPv6 addresses. It does not limit the number of groups in an address with ``::``."""
 
 

@@ -28,6 +28,7 @@ VM_TYPES = re.compile(r"\b(VmConfig|RunningGuest)\b")
 EXCEPTIONS = {
     "help texts, and the words themselves": """
         cli/ lab/ core/error_codes core/guest_types operations/parameters operations/restoring""",
+    "it has one command for each program": "protection/remedies",
     "the self-test makes only VMs": "selftest/",
     "programs parse these lines": "backup/vzdump/job backup/vzdump/targets node/methods/index",
     "``Attachment.explaining`` or ``primary.about`` puts in the guest's name": """

@@ -159,7 +159,7 @@ def test_a_clone_has_its_id_checked_first() -> None:
         (parse_config(100, f"{DISK}scsi1: ab:vm-100-disk-1,backup=0\nide2: none,media=cdrom\n"), "scsi1"),
         (
             ContainerConfig.parse(
-                100, "rootfs: ab:vm-100-disk-0\nmp0: ab:vm-100-disk-1,mp=/a\nmp1: /b,mp=/b\n"
+                100, "rootfs: ab:vm-100-disk-0\nmp0: ab:vm-100-disk-1,mp=/a,backup=0\nmp1: /b,mp=/b\n"
             ),
             "mp0",
         ),

@@ -12,7 +12,18 @@ from pydantic import AfterValidator, Field
 from kvorum.access import objects
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import containers
-from kvorum.interface import Boolean, Command, Context, LoggedIn, NoParameters, Parameters, method
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    LoggedIn,
+    NoParameters,
+    Parameters,
+    SchemaPattern,
+    list_of,
+    method,
+)
+from kvorum.interface.formats import IPV4, IPV6
 from kvorum.network.vnets import config, model, stored, values
 from kvorum.network.vnets.config import Kind
 from kvorum.network.vnets.model import Vnet
@@ -29,6 +40,9 @@ def _peers(text: str) -> str:
     return ",".join(map(str, values.peers(text)))
 
 
+_Peers = Annotated[str, AfterValidator(_peers), SchemaPattern(f"(?:{list_of(IPV4)}|{list_of(IPV6)})?")]
+
+
 class Named(Parameters):
     name: Name = Field(
         description="The network's name: 2 to 8 letters and digits. Guests use it as their bridge."
@@ -42,7 +56,7 @@ class Settings(Named):
     mtu: types.Mtu | None = Field(
         None, description="The largest packet in bytes. The default fits the nodes' link."
     )
-    peers: Annotated[str, AfterValidator(_peers)] | None = Field(
+    peers: _Peers | None = Field(
         None,
         max_length=4096,
         description="The nodes' addresses on the link that carries the network, such as a WireGuard link. "
