@@ -15,7 +15,9 @@ from kvorum.store import Delete, Edit, Store, Write, openings
 
 _SWITCH = "firewall"
 _CARD = re.compile(r"net[0-9]+")
-_SWITCHED_ON = re.compile(r"(?mi)^[^\w#]{0,9}enabled?[ \t]*[:= \t][ \t\"']*(?!(?:0+|no|off|false)\b)\w")
+_SWITCHED_ON = re.compile(
+    r"(?mi)^[^\w#]{0,9}enabled?(?:[ \t]*+[:=]|[ \t])[ \t\"']*+(?!(?:0+|no|off|false)\b)\w"
+)
 _TODAYS_BACKUP = "\n# kvorum: a card is filtered unless it has firewall=0\n"
 """Ends the rules in a backup. Backups store it, so it must not change."""
 
