@@ -28,9 +28,11 @@ def _missing(edit: Edit) -> dict[str, owners.Title]:
         return {}  # the next start looks again, and the backups stay until then
     states, titles = overdue.decode(file.data), {}
     for job in jobs:
-        runs = {vmid: state.jobs[job.id] for vmid, state in states.items() if job.id in state.jobs}
+        covered = {vmid: state.jobs[job.id] for vmid, state in states.items() if job.id in state.jobs}
+        # A job has pruned nothing of a guest that it has never backed up.
+        runs = {vmid: each for vmid, each in covered.items() if each.last_success}
         # Only an earlier release records a good backup without its order.
-        if old := [each for each in runs.values() if each.last_success and not each.order]:
+        if old := [each for each in runs.values() if not each.order]:
             last = max(old, key=lambda each: each.last_success)
             keeper = keepers.keeper(job, runs, storages, {"storage": last.storage})
             pruned = tuple(storage for storage, rules in keeper.rules.items() if rules)
