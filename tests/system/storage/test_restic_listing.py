@@ -177,6 +177,8 @@ async def test_the_data_of_a_backup_whose_record_has_vanished_stays_until_a_user
     assert await vault.listed() == [("record", False), (None, False)]
     await vault.kind.annotate(volume(1), None, True)
     assert await vault.listed() == [(None, True), (None, False)]
+    pinned = (await vault.kind.catalog()).named(volume(1).name)
+    assert pinned.state.verification.state == "failed", "nothing has shown that its data is complete"
 
 
 async def test_the_node_that_has_not_completed_a_backup_removes_its_data(vault):

@@ -52,6 +52,17 @@ def test_changes_of_two_nodes_at_once_both_count_in_any_order():
         assert (backup.state.notes, backup.state.protected) == ("a, ü", True)
 
 
+def test_a_gap_among_the_records_holds_a_backup_because_a_pin_may_have_vanished():
+    records = [record(f"r{number}", "a", number) for number in range(3)]
+    for gone in records[:-1]:
+        left = [data("a", 1), *(each for each in records if each != gone)]
+        [backup] = catalog_of(left).backups
+        assert backup.state.lost
+        decided = [*left, record("r3", "a", 3, settled=backup.state.lost)]
+        assert not catalog_of(decided).backups[0].state.lost
+        assert catalog_of([*decided, record("r5", "a", 5)]).backups[0].state.lost, "a second one has vanished"
+
+
 def test_no_added_snapshot_hides_a_backup_or_makes_it_garbage():
     real = [data("a", 1), record("r", "a")]
     twin = listed("f" * 8, *data_tags("b", "backup/vzdump-qemu-100-2026_03_01-21_00_00.restic"), day=2)

@@ -262,7 +262,7 @@ def catalog_of(snapshots: Sequence[SnapshotRow], skipped: Collection[str] = ()) 
         origin, _, number = key.partition(_PART)
         is_overtaken = vmid in newest and newest[vmid] > snapshot.time
         if is_overtaken and not number:  # otherwise it may still be written
-            state = Record(key=key, lost=(key,), verification=_without_record(snapshot))
+            state = Record(key=key, lost=(f"{key}/0",), verification=_without_record(snapshot))
             name = f"{name}-{snapshot.id[:8]}" if name in backups else name
             doubtful[name] = Backup(name, vmid, snapshot, state)
         elif is_overtaken or (number and name in backups):
@@ -329,8 +329,9 @@ def _records(snapshots: Iterable[SnapshotRow]) -> tuple[_Records, set[str]]:
 
 def _merged(key: str, records: Sequence[tuple[str, Record]], readable: set[str]) -> Record:
     state = Record(key=key)
-    # A first record that has vanished has left no id, so the key stands for it.
-    lost = {key} if all(each.number > 0 for _, each in records) else set[str]()
+    # A record that has vanished has left no id, so the key and its number stand for it.
+    numbers = {each.number for _, each in records}
+    lost = {f"{key}/{number - 1}" for number in numbers if number > 0 and number - 1 not in numbers}
     for _, record in sorted(records, key=lambda pair: (pair[1].number, pair[0])):
         if record.lost and readable.issuperset(record.lost):
             continue

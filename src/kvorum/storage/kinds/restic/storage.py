@@ -534,4 +534,7 @@ def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapp
 
 
 def _change_record(backup: Backup, **fields: object) -> Record:
-    return msgspec.structs.replace(Record(key=backup.state.key, number=backup.state.number + 1), **fields)
+    """A backup without any record counts as failed, which its first one must go on to say."""
+    verification = None if backup.records else backup.state.verification
+    record = Record(key=backup.state.key, number=backup.state.number + 1, verification=verification)
+    return msgspec.structs.replace(record, **fields)
