@@ -287,16 +287,39 @@ async def test_a_waiting_vm_holds_its_backup_and_can_only_be_destroyed(
     assert not node.storages.volumes.backup_readers.node_of(volume)
 
 
+@pytest.mark.parametrize("is_sudden", [False, True], ids=["slowly", "suddenly"])
 async def test_a_vm_whose_writes_would_fill_the_systems_disk_waits_for_its_restore(
-    restored: Restored, monkeypatch: pytest.MonkeyPatch
+    restored: Restored, monkeypatch: pytest.MonkeyPatch, is_sudden: bool
 ) -> None:
+    flush_copy = mirror.flush_copy
+
+    async def flush_while_stopped(monitor: Any, key: str) -> None:
+        assert not resumes, "the VM has written to the full disk again"
+        await flush_copy(monitor, key)
+
     async def fill(guest: RunningGuest) -> None:
         await write_and_flush(guest)
         assert await guest.refresh() == "running"
+        resume, refresh = guest.resume, guest.refresh
+
+        async def counted_resume() -> None:
+            resumes.append(True)
+            await resume()
+
+        async def as_after_a_failed_write(*deadline_s: float) -> str:
+            return (await refresh(*deadline_s)).replace("paused", "io-error")
+
+        monkeypatch.setattr(guest, "resume", counted_resume)
+        if is_sudden:
+            monkeypatch.setattr(guest, "refresh", as_after_a_failed_write)
+            await guest.pause()
+            return
         monkeypatch.setattr(live, "reserve_bytes", lambda status: status.total)
         await until(lambda: "is paused until" in restored.log.text, every_s=0.01, within_s=30)
         assert await guest.refresh() == "paused"
 
+    resumes = list[bool]()
+    monkeypatch.setattr(mirror, "flush_copy", flush_while_stopped)
     monkeypatch.setattr(resuming, "folder_on", AsyncMock(return_value=None))
     monkeypatch.setattr(live, "reserve_bytes", lambda status: 0)
     before_mirroring(monkeypatch, fill)

@@ -129,8 +129,11 @@ class LiveRestore:
                 for key in keys:
                     disk = self._config.disks[key]
                     await room.guard(mirror_to(self._manager.starter, guest, key, disk, self._log, rate))
-            if self._has_paused and await guest.refresh() == "paused":
-                await guest.resume()
+            status = await guest.refresh()
+            if status == "io-error" or (self._has_paused and status == "paused"):
+                # The overlays may have no room. The switch resumes the VM, and its failed writes are retried.
+                paused = msgspec.structs.replace(guest.record, paused_for_move=True)
+                self._manager.starter.update_record(guest, paused)
             await run_to_completion(self._complete(guest, keys))
         await hooks.run_or_warn(self._storages, self._config, Phase.POST_START, self._log.line)
 
