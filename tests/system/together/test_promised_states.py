@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 from guest_copies import LOCAL, OFF, copies, power
 from snapshot_histories import tool
-from three_nodes import until
+from three_nodes import TaskFailed, until
 
 from kvorum.core.features import NodeVersions
 from kvorum.keep.replicas import NO_HOLDS
@@ -334,3 +334,22 @@ async def test_a_migration_to_the_jobs_target_goes_to_the_storage_that_the_user_
     await migrate(cluster, "n2", targetstorage="san")
     assert cluster.config(100).disks["scsi0"].volume.storage == "san"
     assert await byte_in(cluster, point) == 1
+
+
+async def test_a_migration_is_refused_if_an_earlier_replica_can_neither_move_nor_stay(three_nodes):
+    await (cluster := three_nodes).add_lvm()
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    first = await point_with(cluster, 1)
+    await migrate(cluster, "n2")
+    await power(cluster, "stop")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    # Only a file that was edited by hand has a replica with a disk on a shared storage.
+    file = cluster.store.read("nodes/n2/qemu-server/100.conf")
+    shared = "shared:100/vm-100-disk-9.qcow2"
+    (point, *_) = in_disks(cluster.config(100), "100-0")
+    text = file.text.replace(f"[{point.name}]\n", f"[{point.name}]\nscsi2: {shared},size=1M\n")
+    await cluster.store.write(file.path, text)
+    with pytest.raises(TaskFailed, match=f"replica '{point.name}' can't move to node 'n3', and can't stay"):
+        await migrate(cluster, "n3", targetstorage="san")
+    assert cluster.store.read(file.path).text == text and first in await listed(cluster)
