@@ -6,6 +6,7 @@ import asyncio
 import json
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -159,6 +160,36 @@ async def test_backups_without_a_record_pass_only_to_a_job_that_has_pruned_them(
     assert {*await backups.rows()} == {"unmarked", "old 1", "new", "by hand"}
     await backups.run("old 2", "old")
     assert {*await backups.rows()} == {"old 2", "new", "by hand"}
+
+
+async def test_a_leap_that_looks_like_a_gap_of_the_rules_expires_nothing_early(backups: Backups) -> None:
+    nodes, rules = backups.nodes, "keep-monthly=2"
+    nodes.patch.setattr("kvorum.backup.vzdump.job.time", targets.time)
+    nodes.patch.setattr("kvorum.backup.service.start_job", AsyncMock())  # the test starts the runs
+    await backups.add_job("job", rules)
+    request = {"vmid": 100, "storage": "local", "job-id": "job", "prune-backups": rules}
+    for month, day, schedule in ((3, 28, "*-*-28"), (4, 28, "*-*-28"), (5, 28, "21:00"), (5, 29, "21:00")):
+        backups.now = datetime(2024, month, day, 22).timestamp()
+        await nodes.call("PUT", "/cluster/backup/job", {"schedule": schedule})
+        await nodes.run("POST", "/nodes/n1/vzdump", request | {"notes-template": f"{month}-{day}"})
+    assert {*await backups.rows()} == {"3-28", "4-28", "5-29"}
+
+
+async def test_a_guest_that_a_job_has_never_backed_up_keeps_its_backups_without_a_record(
+    backups: Backups,
+) -> None:
+    store, run = backups.nodes.store, {"good": 5.0, "storage": "local"}
+    await backups.run("by hand")
+    next(backups.folder().glob("*.record.notes")).unlink()
+    job = "vzdump: old\n\tvmid 100,101\n\tstorage local\n\tschedule 2099-01-01\n\tprune-backups keep-last=1\n"
+    await backups.nodes.create(101)
+    await store.write("jobs.cfg", job)
+    states = {"100": {"jobs": {"old": {"since": 6.0}}}, "101": {**run, "jobs": {"old": run}}}
+    await store.write(overdue.FILE, json.dumps(states))
+    (change,) = backup_heirs.changes(store)
+    await edit_files(store, change, who="root@pam")
+    await backups.run("first run", "old")
+    assert {*await backups.rows()} == {"by hand", "first run"}
 
 
 async def test_a_backup_whose_record_has_a_flipped_bit_stays(backups: Backups) -> None:

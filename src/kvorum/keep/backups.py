@@ -91,6 +91,8 @@ class Run(NamedTuple):
     """The time of a backup that is about to be written. It displaces none, and its companions stay."""
     keeps_tested: bool = False
     """Whether the newest backup that has passed its test stays too."""
+    leaps: Collection[int] = ()
+    """The orders of the job's backups that have followed a leap of the clock (``periods.leaps_after``)."""
 
 
 def of_run(sides: Sequence[Side], run: Run, rescue: int = 0) -> dict[Copy, Permit]:
@@ -111,7 +113,8 @@ def of_run(sides: Sequence[Side], run: Run, rescue: int = 0) -> dict[Copy, Permi
         for heir, rules in side.heirs.items() if is_heir else ():
             if heir != run.owner:
                 theirs = [each for each in copies.values() if each.owner in (heir, None)]
-                spare -= {*theirs} - _spare(theirs, rules, Run(heir, keeps_tested=True), everything)
+                other = Run(heir, keeps_tested=True, leaps=run.leaps)
+                spare -= {*theirs} - _spare(theirs, rules, other, everything)
         gone += [each for each in side.copies if copies[each] in spare and each.backup != run.made]
     return _permits(gone, everything, rescue)
 
@@ -135,7 +138,7 @@ def of_settings(
     times = [datetime.datetime.fromtimestamp(archives[name]) for name in names]
     kept: set[str] = set()
     for each in (rules, *jobs):
-        kept.update(names[index] for index in periods.indexes_to_keep(times, each, periods.jumps_in(times)))
+        kept.update(names[index] for index in periods.indexes_to_keep(times, each))
         if names and (newest := archives[names[0]]) > now + _SKEW_S:
             kept.update(name for name in names[: sum(each.values())] if archives[name] > newest - _DAY_S)
     return Permit(Thing.of_volume(name) for name in names if name not in kept and archives[name] > rescue)
@@ -161,10 +164,10 @@ def _spare(own: Collection[Copy], rules: Rules, run: Run, everything: Collection
     for series in _groups((each for each in own if not each.unreadable), lambda each: each.backup.series):
         counted = list({each.backup: each for each in series if each.backup not in pinned}.values())
         doubted = failed - {each.backup for each in series if each.test == "ok"}
-        kept = pinned | _kept(counted, doubted, rules)
+        kept = pinned | _kept(counted, doubted, rules, run.leaps)
         if run.coming is not None:
             coming = series[0]._replace(backup=Backup(None, run.coming), order=math.inf, owner=run.owner)
-            kept |= _kept([coming, *counted], doubted, rules)
+            kept |= _kept([coming, *counted], doubted, rules, run.leaps)
         for place in _groups(series, lambda each: each.place):
             needs = [
                 place,
@@ -178,11 +181,15 @@ def _spare(own: Collection[Copy], rules: Rules, run: Run, everything: Collection
     return spare
 
 
-def _kept(newest_first: Sequence[Copy], doubted: Collection[Backup], rules: Rules) -> set[Backup]:
+def _kept(
+    newest_first: Sequence[Copy], doubted: Collection[Backup], rules: Rules, leaps: Collection[int]
+) -> set[Backup]:
     def by_rules(copies: Sequence[Copy]) -> set[Backup]:
         times = [each.backup.at for each in copies]
+        # The backup that has followed a leap may be gone.
+        known = {sum(each.order >= leap for each in copies) for leap in leaps}
         # Only a record proves that a backup has followed another one.
-        jumps = [index for index in periods.jumps_in(times) if copies[index - 1].owner is not None]
+        jumps = [index for index in periods.jumps_in(times, known) if copies[index - 1].owner is not None]
         return {copies[index].backup for index in periods.indexes_to_keep(times, rules, jumps)}
 
     sound = [each for each in newest_first if each.backup not in doubted]

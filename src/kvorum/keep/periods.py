@@ -27,29 +27,44 @@ _MAX_JUMPS = 4
 """Each jump keeps more, so a clock that jumps at every boot must not count each time."""
 
 
-def jumps_in(times: Sequence[datetime.datetime]) -> list[int]:
-    """Returns the indexes after which the clock has jumped. ``times`` is in the order, the newest first."""
+def leaps_after(
+    leaps: Sequence[int], order: int, *, due: datetime.datetime, at: datetime.datetime
+) -> tuple[int, ...]:
+    """Returns the orders of a job's last runs that have followed a leap, after a run that was ``due``.
+
+    Only a run can tell a short leap from a gap that the rules leave later.
+    """
+    return (*leaps, order)[-_MAX_JUMPS:] if at - due > _LEAP else tuple(leaps)
+
+
+def jumps_in(times: Sequence[datetime.datetime], known: Collection[int] = ()) -> list[int]:
+    """Returns the indexes after which the clock has jumped. ``times`` is in the order, the newest first.
+
+    The ``known`` ones count whatever their gaps are.
+    """
     gaps = {index: times[index - 1] - times[index] for index in range(1, len(times))}
     # Thinning leaves gaps that grow with age. So a leap is far longer than the gap before it, or was undone.
     found: list[int] = []
     for index, gap in gaps.items():
         follows_setback = any(gaps[each] < -_BACK for each in found[-1:])
-        if gap < -_BACK or (gap > _LEAP and (follows_setback or gap > 2 * gaps.get(index + 1, gap))):
+        is_leap = gap > _LEAP and (follows_setback or gap > 2 * gaps.get(index + 1, gap))
+        if gap < -_BACK or is_leap or index in known:
             found.append(index)
     return found[:_MAX_JUMPS]
 
 
 def indexes_to_keep(
-    times: Sequence[datetime.datetime], rules: Mapping[str, int], jumps: Collection[int] = ()
+    times: Sequence[datetime.datetime], rules: Mapping[str, int], jumps: Collection[int] | None = None
 ) -> set[int]:
     """Returns the indexes of the things to keep. ``times`` has their dates, the newest thing first.
 
-    The period that ends with one of the ``jumps`` counts for no rule. A period that the clock has passed
-    twice counts as two.
+    The period that ends with one of the ``jumps`` counts for no rule. By default, these are all that the
+    dates show. A period that the clock has passed twice counts as two.
     """
     counts = {name: count for name, count in rules.items() if name != "keep-all" and count}
     if not counts:
         return set(range(len(times)))
+    jumps = jumps_in(times) if jumps is None else jumps
     setbacks = [index for index in jumps if times[index] > times[index - 1]]
     passes = [sum(index >= setback for setback in setbacks) for index in range(len(times))]
     kept = set(range(min(counts.get("keep-last", 0), len(times))))

@@ -150,10 +150,12 @@ def test_only_backups_from_after_a_pending_rescue_expire() -> None:
 
 def nights(rules: dict[str, int], error_days: Callable[[int], int]) -> Iterator[set[int]]:
     """Yields the nights whose backups are kept after each of 300 runs with a clock that is wrong."""
-    kept: list[Copy] = []
+    kept, leaps = list[Copy](), tuple[int, ...]()
     for night in range(300):
+        due = kept[-1].backup.at + datetime.timedelta(1) if kept else START
         kept.append(held("n1", night + error_days(night))[0]._replace(order=night, name=str(night)))
-        gone = expired([Side(kept, rules)])
+        leaps = periods.leaps_after(leaps, night, due=due, at=kept[-1].backup.at)
+        gone = expired([Side(kept, rules)], leaps=leaps)
         kept = [each for each in kept if each not in gone]
         yield {int(each.order) for each in kept}
 
@@ -178,17 +180,19 @@ def test_a_clock_that_is_wrong_for_a_week_expires_nothing_early_and_keeps_nothin
     assert wrong == right
 
 
-_LIKE_THINNING = pytest.mark.xfail(strict=True, reason="the gap looks like one that a rule has left")
-
-
-@pytest.mark.parametrize(
-    ("start", "days"), [(125, 30), pytest.param(147, 30, marks=_LIKE_THINNING)], ids=["early", "late"]
-)
+@pytest.mark.parametrize("days", [10, 30, 45])
+@pytest.mark.parametrize("start", [125, 147])
 def test_a_short_leap_of_the_clock_expires_nothing_early(start: int, days: int) -> None:
     rules = {"keep-monthly": 3}
     runs = zip(nights(rules, lambda _: 0), nights(rules, lambda night: days * (night >= start)), strict=True)
     right, wrong = list(runs)[start]
     assert min(wrong) <= min(right)
+
+
+def test_a_job_remembers_its_last_few_leaps_and_takes_no_rare_schedule_for_one() -> None:
+    late = START + datetime.timedelta(30)
+    assert periods.leaps_after([1, 2, 3, 4], 5, due=START, at=late) == (2, 3, 4, 5)
+    assert periods.leaps_after([1], 5, due=late, at=late) == (1,)
 
 
 @pytest.mark.parametrize("every", [1, 7])

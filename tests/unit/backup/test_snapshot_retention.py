@@ -9,6 +9,7 @@ import pytest
 from kvorum.backup.snapshot_jobs import retention
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.vm_config import VmConfig
+from kvorum.store import rescue_marker
 
 EMPTY = VmConfig.parse(100, "scsi0: local:100/vm-100-disk-0.qcow2,size=4G\n")
 START = datetime(2024, 1, 1)
@@ -19,9 +20,9 @@ def taken(config: VmConfig, name: str, at: datetime, job: str = "") -> VmConfig:
     return tree.taken(tree.begun(config, name, int(at.timestamp()), retention.note(job), extra), name, {})
 
 
-def after_run(config: VmConfig, at: datetime, rules: str, job: str = "auto") -> VmConfig:
+def after_run(config: VmConfig, at: datetime, rules: str, job: str = "auto", rescue: int = 0) -> VmConfig:
     config = taken(config, retention.new_name(config, job, at.timestamp()), at, job)
-    for name in retention.expired(config, job, retention.parse_rules(rules)):
+    for name in retention.expired(config, job, retention.parse_rules(rules), rescue):
         config = tree.deleted(config, name)
     return config
 
@@ -53,7 +54,34 @@ def test_snapshots_from_a_clock_that_was_ahead_do_not_displace_newer_ones(rules:
     config = EMPTY
     for hours in (9000, 9001, 1, 2):
         config = after_run(config, START + timedelta(hours=hours), rules)
-    assert tree.names_of(config) == ["auto-20240101-010000", "auto-20240101-020000"]
+    assert {"auto-20240101-010000", "auto-20240101-020000"} <= {*tree.names_of(config)}
+    for hours in (3, 4):
+        config = after_run(config, START + timedelta(hours=hours), rules)
+    assert tree.names_of(config) == ["auto-20240101-030000", "auto-20240101-040000"]
+
+
+@pytest.mark.parametrize("days", [365, -365])
+def test_a_jump_of_the_clock_expires_no_snapshot_early(days: int) -> None:
+    config = EMPTY
+    for at in (0, 1, 2, 2.1 + days):
+        config = after_run(config, START + timedelta(days=at), "keep-daily=3")
+    assert "auto-20240101-000000" in tree.names_of(config)
+
+
+def test_the_snapshots_from_before_a_rescue_stay_while_it_is_pending() -> None:
+    config, rescue = after_run(EMPTY, START, "keep-last=1"), int(START.timestamp()) + 60
+    for hour in (1, 2):
+        config = after_run(config, START + timedelta(hours=hour), "keep-last=1", rescue=rescue)
+    assert tree.names_of(config) == ["auto-20240101-000000", "auto-20240101-020000"]
+    assert retention.expired(config, "auto", {"keep-last": 1}, 0) == ["auto-20240101-000000"]
+
+
+def test_a_rescue_without_a_time_holds_a_limited_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "MAX_KEPT", 2)
+    config = EMPTY
+    for hour in range(6):
+        config = after_run(config, START + timedelta(hours=hour), "keep-last=1", rescue=rescue_marker.UNKNOWN)
+    assert tree.names_of(config) == [f"auto-20240101-0{hour}0000" for hour in (0, 1, 5)]
 
 
 def test_a_name_is_free_when_an_hour_repeats() -> None:

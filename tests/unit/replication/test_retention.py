@@ -43,6 +43,12 @@ def test_a_wrong_clock_costs_neither_the_newest_point_nor_the_history(days):
     assert [point.at for point in after_runs(times, HOURLY).points] == times
 
 
+@pytest.mark.parametrize("hours", [9000, -9000, -1.5])
+def test_a_jump_of_the_clock_expires_no_point_early(hours):
+    times = [*(at(hours=hour) for hour in range(3)), at(hours=2 + hours)]
+    assert [point.at for point in after_runs(times, Retention.parse("keep-hourly=3")).points] == times
+
+
 def test_a_resting_guests_point_stays_in_its_hour():
     replica = after_runs([at(minutes=5)], HOURLY)
     assert renewed(replica, "0", at(minutes=55), "", HOURLY).at == at(minutes=55)

@@ -14,6 +14,7 @@ started, and since when it has had a backup job. The later of these times counts
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import functools
 import itertools
@@ -27,6 +28,7 @@ from kvorum.backup.jobs.coverage import covered
 from kvorum.core import lenient
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.sections import Section
+from kvorum.keep import periods
 from kvorum.tasks.schedule import enabled
 
 FILE = "backup-state.json"
@@ -55,10 +57,24 @@ class BackupState(msgspec.Struct, frozen=True):
     """The same for each job of the guest alone, by its id."""
     order: int = 0
     """The order of the last good backup. The next one gets a higher order, in whichever place."""
+    leaps: tuple[int, ...] = ()
+    """For a job: the orders of its last backups that have followed a leap of the clock, or missed runs."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""
         return self.disks if int(self.last_success) <= backup_time <= self.ended else None
+
+
+def leaps_after(state: BackupState, schedule: str, start: float, order: int) -> tuple[int, ...]:
+    """Returns a job's ``leaps`` after a good backup that has started at the Unix time ``start``."""
+    due = None
+    with contextlib.suppress(ValueError, OverflowError):  # somebody has edited the schedule or the state
+        if state.last_success:
+            due = CalendarEvent.parse(schedule).next_after(
+                datetime.datetime.fromtimestamp(state.last_success)
+            )
+    at = datetime.datetime.fromtimestamp(start)
+    return periods.leaps_after(state.leaps, order, due=due or at, at=at)
 
 
 def decode(data: bytes) -> dict[int, BackupState]:

@@ -9,6 +9,8 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 
 from kvorum.backup.jobs import backup_jobs, keepers, owners
+from kvorum.backup.jobs.overdue import BackupState
+from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.places.lister import ANSWER_S, PATH, Lister
 from kvorum.backup.places.model import Copy, Place, copies_of
 from kvorum.backup.vzdump.options import BackupOptions
@@ -89,11 +91,13 @@ class Pruner:
             for copies, (storage, _, rules) in zip(found, scopes, strict=True)
         ]
         beforehand = made is None
+        state = last_backups(self._store).get(subject[1], BackupState())
         run = Run(
             options.owner,
             made=next((each.backup for each in found[0] if each.name == made), None),
             coming=datetime.datetime.fromtimestamp(time.time()) if beforehand else None,
             keeps_tested=options.keeps_tested,
+            leaps=state.jobs.get(options.job_id, BackupState()).leaps,
         )
         if rescue := rescue_marker.pending(self._store):
             absent = ", ".join(rescue.absent)

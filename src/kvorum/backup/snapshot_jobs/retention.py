@@ -51,8 +51,13 @@ def of_job(config: GuestConfig, job: str) -> list[tree.Snapshot]:
     return [snapshots[name] for name in sorted(own, key=age, reverse=True)]
 
 
-def expired(config: GuestConfig, job: str, rules: Mapping[str, int]) -> list[str]:
-    """Returns the names of a job's snapshots that its rules don't keep, the oldest first."""
+def expired(config: GuestConfig, job: str, rules: Mapping[str, int], rescue: int) -> list[str]:
+    """Returns the names of a job's snapshots that its rules don't keep, the oldest first.
+
+    ``rescue`` is the time of a pending rescue, or 0. The snapshots from before it stay.
+    """
     own = of_job(config, job)
+    # A wrong time must not hold all new ones, for which the configuration has no room.
+    held = [each.name for each in own if rescue and each.taken_at <= rescue][-MAX_KEPT:]
     kept = periods.indexes_to_keep([datetime.datetime.fromtimestamp(each.taken_at) for each in own], rules)
-    return [each.name for index, each in enumerate(own) if index not in kept][::-1]
+    return [each.name for index, each in enumerate(own) if index not in kept and each.name not in held][::-1]

@@ -33,7 +33,7 @@ from kvorum.keep import rules as keep_rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.store import restore_marker
+from kvorum.store import rescue_marker, restore_marker
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.schedule import enabled
@@ -281,7 +281,8 @@ class SnapshotJobs(Participant):
         def unwanted(config: GuestConfig) -> list[str]:
             if rules is None:
                 return [each.name for each in reversed(retention.of_job(config, job))]
-            return retention.expired(config, job, rules)
+            rescue = rescue_marker.pending(self._store)
+            return retention.expired(config, job, rules, rescue.time if rescue else 0)
 
         while unwanted(self._registry.config(vmid)):
             config = await self._free_guest(vmid)

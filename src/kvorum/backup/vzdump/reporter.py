@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from kvorum.backup.jobs import backup_jobs
-from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode
+from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, leaps_after
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, Scope, event
@@ -43,22 +43,29 @@ class BackupReporter:
 
         ``start_time`` is the time at which the backup started, in Unix seconds.
         """
+        jobs, states = backup_jobs(self._store), last_backups(self._store).get(vmid, BackupState()).jobs
+        leaps = {
+            id: leaps_after(states[id], jobs[id].options.get("schedule", ""), start_time, order)
+            for id in states.keys() & jobs.keys()
+        }
         await self._record(
-            [vmid], options.job_id, last_success=start_time, last_failure=0.0, ended=time.time(),
+            [vmid], options.job_id, leaps, last_success=start_time, last_failure=0.0, ended=time.time(),
             storage=options.storage, node=self._store.node, disks=disks, order=order,
         )  # fmt: skip
 
     async def record_failure(self, vmids: Sequence[int], job: str) -> None:
         """Record that the backups of these guests have just failed. ``job`` is empty for a run by hand."""
         if vmids:
-            await self._record(vmids, job, last_failure=time.time())
+            await self._record(vmids, job, {}, last_failure=time.time())
 
     def has_failed(self, vmid: int, job: str) -> bool:
         """Returns whether a guest's last backup has failed, or its last one by this job."""
         state = last_backups(self._store).get(vmid, BackupState())
         return bool(state.last_failure or state.jobs.get(job, state).last_failure)
 
-    async def _record(self, vmids: Sequence[int], job: str, **fields: object) -> None:
+    async def _record(
+        self, vmids: Sequence[int], job: str, leaps: Mapping[str, tuple[int, ...]], **fields: object
+    ) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}
@@ -72,6 +79,7 @@ class BackupReporter:
                     for id in ids
                     if job or id in state.jobs
                 }
+                own |= {id: replace(own[id], leaps=leaps[id]) for id in own.keys() & leaps.keys()}
                 states[vmid] = replace(state, jobs={**state.jobs, **own}, **fields)
             edit.write(FILE, encode(states))
 

@@ -87,7 +87,7 @@ class Retention:
     def tells_apart(self, earlier: float, later: float) -> bool:
         """Returns whether two times lie in different hours, days or other periods that a rule counts."""
         times, periods = [_local(later), _local(earlier)], dict(self.rules).keys() - {"keep-last"}
-        return any(len(indexes_to_keep(times, {rule: 2})) > 1 for rule in periods)
+        return any(len(indexes_to_keep(times, {rule: 2}, ())) > 1 for rule in periods)
 
 
 ONE_POINT = Retention.last(1)
