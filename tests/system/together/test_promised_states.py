@@ -11,6 +11,7 @@ from three_nodes import TaskFailed, until
 from kvorum.core.features import NodeVersions
 from kvorum.keep.replicas import NO_HOLDS
 from kvorum.replication.copies import stray_points
+from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.copies.tenures import Tenures
 from kvorum.replication.records.config import jobs
@@ -353,3 +354,19 @@ async def test_a_migration_is_refused_if_an_earlier_replica_can_neither_move_nor
     with pytest.raises(TaskFailed, match=f"replica '{point.name}' can't move to node 'n3', and can't stay"):
         await migrate(cluster, "n3", targetstorage="san")
     assert cluster.store.read(file.path).text == text and first in await listed(cluster)
+
+
+async def test_a_kept_replicas_volume_that_the_guest_has_got_stays_its_disk(three_nodes):
+    await two_disks_in_a_replica(cluster := three_nodes)
+    await migrate(cluster, "n2")
+    await cluster["n2"].kill()
+    await cluster.take_over("n1")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await cluster["n2"].boot()
+    await power(cluster, "stop")
+    await migrate(cluster, "n2")
+    (state,) = await cluster["n2"].service(LastStates).of(100)
+    assert state.points
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi2": state.unchanged_volumes["scsi1"]})
+    await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state.snapshot})
+    assert cluster.read(100, "scsi2") == 2

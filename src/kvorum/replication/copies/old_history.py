@@ -180,9 +180,7 @@ class OldHistory:
         except StorageError:
             return False
         claims = (await self._storages.volumes.claims([volume]))[volume]
-        own = (LastStateClaims.label, FailoverClaims.label)
-        # The guest's own configuration means a volume with that name on its new node.
-        return all(each.type in own or each.is_configuration_of(self._blank.vmid) for each in claims)
+        return all(each.type in (LastStateClaims.label, FailoverClaims.label) for each in claims)
 
     async def take(self, volume: VolumeId, points: Sequence[Point], *, is_kept_whole: bool) -> None:
         """Take the history in a volume that is none of the replica's disks."""
