@@ -34,12 +34,12 @@ async def in_thread(function: Callable[P, T], /, *arguments: P.args, **keywords:
     return await to_its_end(asyncio.to_thread(function, *arguments, **keywords))
 
 
-def write(path: Path, data: bytes, mode: int = 0o600) -> None:
+def write(path: Path, data: bytes, mode: int = 0o600, temp_suffix: str = TEMP_SUFFIX) -> None:
     """Replace a file, creating its directory if it is missing. Blocks on the disk. Raises ``OSError``."""
     if not path.parent.is_dir():
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         sync_folder(path.parent.parent)
-    temp_path = path.with_name(path.name + TEMP_SUFFIX)
+    temp_path = path.with_name(path.name + temp_suffix)
     temp_path.unlink(missing_ok=True)
     try:
         descriptor = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)

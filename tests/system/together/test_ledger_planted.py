@@ -84,7 +84,7 @@ def forget_undo_days(patch: pytest.MonkeyPatch) -> None:
 def ignore_pins(patch: pytest.MonkeyPatch) -> None:
     copies = Pruner.copies
     patch.setattr(Pruner, "copies", lambda *given: [c._replace(is_pinned=False) for c in copies(*given)])
-    patch.setattr(attributes, "remove_sidecars", lambda *_: None)  # it would refuse a pinned file
+    patch.setattr(attributes, "check_unprotected", lambda *_: None)
 
 
 def hide_rollbacks(patch: pytest.MonkeyPatch) -> None:

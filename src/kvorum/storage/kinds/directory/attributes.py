@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import secrets
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,10 +18,12 @@ from typing import Literal, TypedDict
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage import identities
 from kvorum.storage.errors import StorageError
+from kvorum.storage.images import disk_files
 from kvorum.storage.model import Made, Verification
 
 SUFFIXES = frozenset((".notes", ".protected", ".verified", ".log", ".part"))
@@ -117,13 +120,13 @@ def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | Non
         )
     try:
         if notes:
-            _notes_path(path).write_text(notes, "utf-8")
+            _replace(_notes_path(path), notes.encode())
         elif notes is not None:
-            _notes_path(path).unlink(missing_ok=True)
+            durable.remove(_notes_path(path))
         if protected:
-            _protection_path(path).touch()
+            _replace(_protection_path(path), b"")
         elif protected is not None:
-            _protection_path(path).unlink(missing_ok=True)
+            durable.remove(_protection_path(path))
     except (OSError, UnicodeEncodeError) as error:
         raise StorageError(f"can't write next to '{path}': {error}") from error
 
@@ -135,20 +138,32 @@ def write_verification(path: Path, volume: VolumeId, verification: Verification)
             ErrorCode.VOLUME_MISSING, volume=str(volume)
         )
     try:
-        _verification_path(path).write_bytes(msgspec.json.encode(verification))
+        _replace(_verification_path(path), msgspec.json.encode(verification))
     except OSError as error:
         raise StorageError(f"can't write next to '{path}': {error}") from error
 
 
-def remove_sidecars(path: Path, volume: VolumeId) -> None:
-    """Remove a backup's notes, test result, records and log. Call this before removing the backup itself.
+def _replace(file: Path, data: bytes) -> None:
+    """No release lists the temporary file, and nodes that share the storage don't meet in it."""
+    durable.write(file, data, 0o666, f".{secrets.token_hex(2)}.part")
 
-    Raises ``StorageError`` if the backup is protected.
-    """
+
+def check_unprotected(path: Path, volume: VolumeId) -> None:
+    """Raise ``StorageError`` if a backup is protected."""
     if _protection_path(path).exists():
         raise StorageError(f"'{volume}' is protected; remove its protection first").because(
             ErrorCode.VOLUME_PROTECTED, volume=str(volume)
         )
+
+
+def remove_backup(path: Path, volume: VolumeId) -> bool:
+    """Remove a backup with its notes, test result, records and log. Returns whether it existed.
+
+    Raises ``StorageError`` if the backup is protected.
+    """
+    check_unprotected(path, volume)
+    # Without its other files, a backup that stays would pass for an untested one of an earlier guest.
+    existed = disk_files.remove(path, False)
     _notes_path(path).unlink(missing_ok=True)
     _verification_path(path).unlink(missing_ok=True)
     origin_path(path).unlink(missing_ok=True)
@@ -157,6 +172,7 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
         identity_path(path).unlink(missing_ok=True)
         record_path(path).unlink(missing_ok=True)
         path.with_name(f"{path.name.partition(format)[0]}.log").unlink(missing_ok=True)
+    return existed
 
 
 def remove_failure_logs(folder: Path, prefix: str, failure: str, keep: int) -> None:

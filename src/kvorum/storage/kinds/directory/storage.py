@@ -231,7 +231,7 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         path, disk = self.path(volume), DiskName.parse(volume.name)
         await asyncio.to_thread(self._check_mounted)
         if volume.name.startswith("backup/"):
-            await asyncio.to_thread(attributes.remove_sidecars, path, volume)
+            return await asyncio.shield(asyncio.to_thread(attributes.remove_backup, path, volume))
         if clones := await self.clones(volume):
             raise has_clones_error(volume, clones)
         if disk is not None:
