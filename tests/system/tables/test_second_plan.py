@@ -17,7 +17,7 @@ from api_objects import Client, Values
 from api_schema import template_of
 from container_files import make_tree
 from go_types import type_faults
-from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401  # fixtures
+from plain_containers import cluster, image, needs_mounts, plain_runner  # noqa: F401  # fixtures
 from three_nodes import ThreeNodes
 
 pytestmark = pytest.mark.timeout(300)
@@ -28,7 +28,7 @@ NOT_READ = {"vmid", "ostemplate", "storage", "start", "pool", "delete", "cipassw
 WITH_PARTS = re.compile(r"(scsi|ide|efidisk|net|mp|ipconfig)\d+|agent|cpu|vga|rootfs|features|startup")
 CHOSEN = {"", "file", "volume", "size", "format", "import-from", "hwaddr", "model", "virtio", "type"}
 """The parts that the server chooses or writes in another form, such as a new disk's name."""
-COMPUTED = {"digest", "meta", "smbios1", "vmgenid", "boot", "ostype"}
+COMPUTED = {"digest", "lxc", "meta", "smbios1", "vmgenid", "boot", "ostype"}
 """The settings of a guest that a provider takes from the server, unless the user names them."""
 
 
@@ -213,3 +213,21 @@ async def test_the_second_plan_of_containers_is_empty(provider: Provider) -> Non
         "rootfs": "acl=0,quota=0,replicate=0,volume=local:0.03125",
     }  # fmt: skip
     await provider.manage(f"{LXC}/201", by_bpg, {"description": "y\n", "cpulimit": 1.5, "delete": "startup"})
+
+
+_IN_CONFIG = pytest.mark.xfail(
+    strict=True,
+    raises=AssertionError,
+    reason="only root's settings may give a privileged container variables",
+)
+
+
+@needs_mounts
+@pytest.mark.parametrize("unprivileged", [1, pytest.param(0, marks=_IN_CONFIG)])
+async def test_the_second_plan_of_an_application_is_empty(provider: Provider, unprivileged: int) -> None:
+    by_bpg = {
+        "vmid": 200, "ostemplate": image(provider.client.cluster, 1), "rootfs": "volume=local:0.03125",
+        "arch": "amd64", "cmode": "tty", "hostname": "web", "memory": 64, "unprivileged": unprivileged,
+        "swap": 0,
+    }  # fmt: skip
+    await provider.manage(f"{LXC}/200", by_bpg, {"env": "A=1"}, {"delete": "env"})
