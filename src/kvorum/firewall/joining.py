@@ -21,12 +21,19 @@ def unpack(edit: Edit, text: str) -> None:
 
     A cluster without the file gets the whole of an enabled one, whose rules then await a confirmation.
     """
-    present = edit.text(CLUSTER_FILE)
-    if not present.strip() and stored.enables(text):
+    if not edit.text(CLUSTER_FILE).strip() and stored.enables(text):
         edit.write(CLUSTER_FILE, text)
         edit.write(stored.CONSENT_FILE, stored.AWAITED)
-    elif (merged := _with_names(present, Document(text, Level.CLUSTER))) != present:
+    else:
+        add_names(edit, text)
+
+
+def add_names(edit: Edit, text: str) -> bool:
+    """Add the aliases, IP sets and groups that only another cluster.fw has. Returns whether there are any."""
+    present = edit.text(CLUSTER_FILE)
+    if (merged := _with_names(present, Document(text, Level.CLUSTER))) != present:
         edit.write(CLUSTER_FILE, merged)
+    return merged != present
 
 
 def _with_names(text: str, brought: Document) -> str:

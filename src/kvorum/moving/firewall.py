@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.firewall import stored, values
+from kvorum.firewall import joining, stored, values
 from kvorum.firewall.model import CLUSTER_FILE, HOST_FILE, LOCAL_NETWORK
 from kvorum.firewall.openings import admit_networks, set_options
 from kvorum.firewall.parse import parse_cluster, parse_guest
@@ -32,6 +32,11 @@ def adopt(move: Move, host: Host | None = None) -> None:
                 _fit_cluster(move, host)
         else:
             plan.add(Part.LEFT_OUT, "firewall rules, because this cluster has its own", old)
+            # A guest's rule that names a missing group would drop all its packets.
+            if new == CLUSTER_FILE and joining.add_names(edit, move.archive.text(old)):
+                plan.add(
+                    Part.ADOPTED, "the firewall's aliases, IP sets and groups that this cluster lacks", new
+                )
 
 
 def with_old_filters(move: Move, vmid: int, config: str, *, was_on: bool) -> str:

@@ -15,6 +15,8 @@ from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.core import sections
 from kvorum.core.errors import AuthenticationError, Conflict, ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.firewall.parse import parse_cluster, parse_guest
+from kvorum.firewall.resolve import resolve_cluster, resolve_guest
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.kinds import Disks
 from kvorum.moving import adoption
@@ -113,6 +115,21 @@ async def test_guests_stay_as_open_as_they_were_and_those_here_stay_filtered(was
     listed = [id for id in new.text("openings").split() if id.startswith("card:202")]
     assert listed == ["card:202/net0", "card:202/net1"][: 2 - was_on]
     assert "enable: 0" not in new.text("firewall/cluster.fw")
+
+
+async def test_a_filtered_guest_gets_its_groups_although_the_cluster_has_its_own_rules() -> None:
+    new, on, own = Cluster("n1"), "[OPTIONS]\nenable: 1\n", "[ALIASES]\nnas 192.0.2.1\n"
+    await new.write({"firewall/cluster.fw": own})
+    names = "[ALIASES]\nnas 192.0.2.2\noffice 192.0.2.3\n[group web]\nIN ACCEPT -source office\n"
+    texts = {
+        "nodes/pve1/lxc/202.conf": "net0: name=eth0,firewall=1\n",
+        "firewall/202.fw": f"{on}[RULES]\nGROUP web\n",
+        "firewall/cluster.fw": f"{on}[RULES]\nIN DROP\n{names}",
+    }
+    await new.start(STORE | texts)
+    cluster = resolve_cluster(parse_cluster(text := new.text("firewall/cluster.fw")))
+    assert not resolve_guest(parse_guest(new.text("firewall/202.fw")), cluster).problems
+    assert text.startswith(own) and not (cluster.problems or cluster.rules or cluster.options.enable)
 
 
 async def test_a_fresh_node_gets_everything_in_one_transaction_and_keeps_its_keys() -> None:
