@@ -31,9 +31,10 @@ class Mounted:
 
 def read(table: Path = TABLE) -> Iterator[Mounted]:
     """Yields the entries of the mount table. For the format, see proc_pid_mountinfo(5)."""
-    for line in table.read_text(errors="surrogateescape").splitlines():
+    # The kernel escapes only blanks, tabs and line feeds, so a path may have any other space or line break.
+    for line in filter(None, os.fsdecode(table.read_bytes()).split("\n")):
         mount_fields, _, rest = line.partition(" - ")
-        fields, system_fields = mount_fields.split(), rest.split()
+        fields, system_fields = mount_fields.split(" "), rest.split(" ")
         major, _, minor = fields[2].partition(":")
         path = unescaped(fields[4])
         device, options = os.makedev(int(major), int(minor)), frozenset(system_fields[-1].split(","))
