@@ -349,16 +349,11 @@ async def test_a_year_with_a_clock_that_is_wrong_for_a_week(
     most, start = 3 + 7 + 4, ARCHIVE_NIGHTS // 3
     async with two_servers(tmp_path, monkeypatch) as year:
         await year.protect(incremental=0)
-        before, files, has_lagged = list[int](), list[int](), False
+        before, files = list[int](), list[int]()
         for night in range(max(ARCHIVE_NIGHTS, start + 8)):
             year.clock.error_s = error_days * 86_400 * (start <= night < start + 7)
             first, second = await year.unjudged_night()
-            assert {*first} <= {*second} and first[-1] > max(before, default=0), (
-                f"night {night} lacks a backup"
-            )
-            # When a jump ages out, the second place may keep one of its backups for another night.
-            assert len(second) - len(first) <= (not has_lagged), f"night {night}"
-            has_lagged = first != second
+            assert first == second and first[-1] > max(before, default=0), f"night {night}"
             assert {*before[-2:]} <= {*first} and len(first) >= min(night + 1, 3 + 7), f"night {night}"
             # Each of the two jumps spares a day and a week. The last tested backup stays too.
             assert len(first) <= most + 1 + 4 * (start <= night < start + 60), f"night {night}"
