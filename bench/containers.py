@@ -3,18 +3,16 @@
 - ``start`` is the API's start, until its task has ended. The baseline is ``lxc-start`` with a plain
   configuration, on the same volume, which is already mounted.
 - ``files`` unpacks the template and syncs it, inside the container. The baseline does the same on the node,
-  on a plain mount of the same volume.
-- ``served_files`` is ``files`` on a raw file on a directory storage, which a QEMU serves. A lab node has no
-  NBD driver, so the figure includes nbdfuse.
+  on a plain mount of the same volume. A lab node has no NBD driver, so the figure includes nbdfuse.
 - ``create`` is the API's creation from the Debian template. The baseline unpacks and syncs that template.
 - ``idle`` is the share of one core that Kvorum's daemons use, with idle containers and without them.
 - ``backup_freeze`` and ``replication_freeze`` are the longest write of a program that writes about 6 MiB/s to
-  a served volume. The baseline is ``fsfreeze``, with a thaw at once.
+  its volume. The baseline is ``fsfreeze``, with a thaw at once.
 - ``migration`` is how long a migration to the replica keeps a container off. The baseline is a reboot inside.
 - ``failover`` lasts from a power cut until the container's first process runs. The baseline is the start of a
   VM's QEMU in the same failover.
 
-The storage must allow ``rootdir``. The default, on btrfs, has its volumes mounted directly.
+The storage must allow ``rootdir``.
 """
 
 from __future__ import annotations

@@ -19,7 +19,6 @@ from kvorum.guests.container_config import DEFAULT_ID_MAP
 from kvorum.lab.templates import BUSYBOX, DEBIAN
 
 FIRST = 9600
-SERVED = "bench-served"
 CACHE = Path("/var/lib/vz/template/cache")
 DAEMONS = ("pvedaemon", "pveproxy", "pve-cluster")
 PLAIN = """\
@@ -121,18 +120,12 @@ def main(storage: str, rounds: int, idle: int, seconds: float) -> None:
             storage = "bench-containers"
             run("pvesm", "add", "btrfs", storage, "--path", f"/mnt/btrfs/{storage}", "--content", "rootdir")
             stack.callback(run, "pvesm", "remove", storage)
-        folder = stack.enter_context(tempfile.TemporaryDirectory(dir="/var/lib/vz"))
-        Path(folder).chmod(0o755)
-        run("pvesm", "add", "dir", SERVED, "--path", folder, "--content", "rootdir", "--format", "raw")
-        stack.callback(run, "pvesm", "remove", SERVED)
         for vmid in range(FIRST, FIRST + max(idle, 1)):
             stack.callback(subprocess.run, ["pct", "destroy", str(vmid), "--force", "1"], capture_output=True)
         archive = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp")), "debian.tar")
         run("zstd", "-dq", CACHE / DEBIAN, "-o", archive)
         run("chmod", "-R", "a+rX", archive.parent)
         results = [one_round(storage, archive) for _ in range(rounds)]
-        for result in results:
-            result["served_files"] = one_round(SERVED, archive)["files"]
         without = daemons_percent(seconds)
         for vmid in range(FIRST, FIRST + idle):
             create(vmid, BUSYBOX, f"{storage}:0.02")

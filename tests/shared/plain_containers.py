@@ -19,7 +19,8 @@ from container_files import make_tree
 from image_servers import entry, oci_archive, tar_of
 from three_nodes import ThreeNodes
 
-from kvorum.container.volumes import ContainerVolumes, Mounted
+from kvorum.container.volumes import ContainerVolumes, Mounted, model
+from kvorum.container.volumes.model import Purpose
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.lifecycle import next_start
 from kvorum.lifecycle.container_runner import ContainerRunner
@@ -118,6 +119,15 @@ def image(cluster: ThreeNodes, release: int, size_bytes: int = 0) -> str:
     process = {"Cmd": ["/app"], "Env": [f"RELEASE={release}"], "Volumes": {"/data": {}, "/missing": {}}}
     (archive := cluster.root / f"app_{release}.tar").write_bytes(oci_archive([layer], process))
     return str(archive)
+
+
+@contextlib.contextmanager
+def started_by_0_6() -> Iterator[None]:
+    """In the block, a start mounts raw volumes on local storages directly, as that release did."""
+    way_for = model.way_for
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(model, "way_for", lambda *given, **more: way_for(*given[:3], Purpose.TASK, **more))
+        yield
 
 
 def mounted(cluster: ThreeNodes, node: str, vmid: int = 200) -> Mapping[str, Mounted]:

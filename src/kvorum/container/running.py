@@ -94,7 +94,6 @@ class RunningContainer(Running):
         self._waits = False
         """Whether the processes are frozen because of ``lack_of_room``, and not by a user."""
         self.lack_of_room = ""
-        """Says which volume's write waits for space on its storage, or is empty."""
         self._is_shutting_down = False
         self._needs_remount = False
         self._installs = False
@@ -319,7 +318,7 @@ class RunningContainer(Running):
         attachment = self._volumes.in_use(self.vmid) if self.pid else None
         entry, before = attachment and attachment.waiting, (self.lack_of_room, self._waits)
         self.lack_of_room = entry.lack_of_room if entry else ""
-        waits = bool(entry) and not (self._is_paused or self._is_shutting_down)
+        waits = bool(entry) and not self._is_paused
         if waits != self._waits:
             with contextlib.suppress(OSError, GuestError):  # it is ending
                 if waits:
@@ -354,6 +353,9 @@ class RunningContainer(Running):
         kill_at = clock.now() + min(DEAF_S, timeout_s / 2)
 
         async def ask() -> float | None:
+            self.follow_storage()
+            if self.lack_of_room:  # its end would give up the writes that wait
+                return _LISTENS_POLL_S
             with contextlib.suppress(KvorumError):  # it has just ended, or is rebooting
                 await self.resume()
                 if self._is_deaf():

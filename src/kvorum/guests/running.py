@@ -18,6 +18,8 @@ class Running(Protocol):
 
     on_change: Callable[[], None]
     """Is called when the guest's state may have changed by itself. ``GuestManager.adopt`` sets it."""
+    lack_of_room: str = ""
+    """Names the container's volume whose write waits for space on its storage, or is empty."""
 
     @property
     def vmid(self) -> int: ...

@@ -260,6 +260,11 @@ class GuestManager:
         else:
             is_off = await self.runner(type).shut_down(guest, timeout_s)
         if not is_off:
+            if guest.lack_of_room and (operation.keeps_writes or not force):
+                raise GuestError(
+                    f"{type.label(vmid)} can't shut down, because it has {guest.lack_of_room}; free some "
+                    "space on its storage"
+                )
             if not force:
                 raise GuestError(
                     f"{type.label(vmid)} quit/powerdown failed - got timeout after {timeout_s:g} s; run "

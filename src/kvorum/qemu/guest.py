@@ -51,6 +51,9 @@ class RunningGuest:
     events keep it up to date.
     """
 
+    lack_of_room = ""
+    """QEMU itself pauses a VM whose write finds no space. See ``io_error``."""
+
     def __init__(
         self,
         config: VmConfig,

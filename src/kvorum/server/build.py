@@ -504,7 +504,6 @@ def _container_volumes(base: Base, starter: QemuStarter) -> ContainerVolumes:
         starter.resources,
         base.paths.container_volumes,
         qemu_binary=lambda: starter.facts.binary,
-        is_replicated=lambda vmid: bool(jobs_of(base.store, vmid)),
         tracker=starter.tracker,
     )
     return base.services.add(ContainerVolumes, volumes)

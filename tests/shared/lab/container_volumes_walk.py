@@ -60,7 +60,6 @@ async def daemon() -> AsyncIterator[ContainerVolumes]:
         OwnUser(),
         FOLDER,
         lambda: "qemu-system-x86_64",
-        lambda vmid: False,
         Tracker(STORAGES, FOLDER.with_name("changes")),
     )
     async with volumes.running():
@@ -227,11 +226,11 @@ async def points() -> None:
             check_nothing_is_left()
 
 
-async def direct(storage: str) -> None:
+async def local(storage: str) -> None:
+    """A raw volume grows, and its file system's error is found and repaired."""
     await held(storage, "raw")
     async with daemon() as volumes:
         config = await started(volumes, storage, "raw")
-        assert attachment_of(volumes).server is None
         await grow(volumes)
         await volumes.release(CT)
         check_nothing_is_left()
@@ -240,46 +239,82 @@ async def direct(storage: str) -> None:
         device = Path(attachment_of(volumes).entries["rootfs"].device).name
         Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("test")
         await until(lambda: devices.error_count(device))
-        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
-            "container-volume-errors"
-        ]
+        assert await codes(volumes) == ["container-volume-errors"]
         await volumes.release(CT)
         await volumes.attach(config, print)
-        assert not await problems.VolumeProblems(volumes).find()
+        assert not await codes(volumes)
         await volumes.release(CT)
+
+
+async def codes(volumes: ContainerVolumes) -> list[str]:
+    return [each.code for each in await problems.VolumeProblems(volumes).find()]
+
+
+async def runs_full(storage: str, format: str, fill: str, free: str, *, kills_relay: bool = False) -> None:
+    """A write waits for room, and is not lost. A stop ends the wait, and keeps what was flushed before."""
+    Path("/tmp/much").write_bytes(os.urandom(8 * MIB))
+
+    async def waiting(name: str) -> asyncio.Task[str]:
+        volumes.wait_when_full(CT)
+        await asyncio.to_thread(sh, fill)
+        copy = f"dd status=none if=/tmp/much of={ROOT / name} bs=1M conv=fsync"
+        writing = asyncio.create_task(asyncio.to_thread(sh, copy))
+        await until(lambda: attachment_of(volumes).waiting or writing.done())
+        assert await codes(volumes) == ["container-storage-full"]
+        return writing
+
+    async with daemon() as volumes:
+        config = await started(volumes, storage, format)
+        writing, attachment = await waiting("held"), attachment_of(volumes)
+        if kills_relay:
+            os.kill(first := attachment.record.relay[0], signal.SIGKILL)
+            await until(lambda: attachment.record.relay[0] != first and attachment.waiting)
+        assert not writing.done()
+        await asyncio.to_thread(sh, free)
+        await asyncio.wait_for(writing, 120)
+        assert not await codes(volumes)
+
+        writing = await waiting("given-up")
+        assert await volumes.release(CT, force=True)
+        assert (await asyncio.gather(writing, return_exceptions=True))[0] != ""
+        await until(lambda: not list(Path("/sys/block").glob("nbd*/backend")))
+        check_nothing_is_left()
+        await asyncio.to_thread(sh, free)
+        await volumes.attach(config, print)
+        sh(f"cmp /tmp/much {ROOT}/held")
+        assert not await codes(volumes) and await volumes.release(CT) == ""
+
+
+def filling(file: str) -> str:
+    return f"! dd status=none if=/dev/urandom of={file} bs=256k conv=fsync"
 
 
 async def full() -> None:
-    """A write waits for room, also while the relay is replaced."""
-    sh("mkdir /mnt/s; mkfs.ext4 -q -m0 /tmp/s 24M; mount -o loop /tmp/s /mnt/s")
-    async with daemon() as volumes:
-        await started(volumes, "dir: s1\n\tpath /mnt/s", "qcow2")
-        volumes.wait_when_full(CT)
-        sh("! dd status=none if=/dev/zero of=/mnt/s/filler bs=64k conv=fsync")
-        writing = asyncio.create_task(asyncio.to_thread(write, "held", sync=True))
-        attachment = attachment_of(volumes)
-        await until(lambda: attachment.waiting)
-        os.kill(first := attachment.record.relay[0], signal.SIGKILL)
-        await until(lambda: attachment.record.relay[0] != first and attachment.waiting)
-        assert not writing.done()
-        Path("/mnt/s/filler").unlink()
-        await writing
-        check_files("held")
-        assert await volumes.release(CT) == ""
-        check_nothing_is_left()
+    sh("mkdir /mnt/s; mkfs.ext4 -q -m0 /tmp/s 40M; mount -o loop /tmp/s /mnt/s")
+    await runs_full("dir: s1\n\tpath /mnt/s", "qcow2", filling("/mnt/s/f"), "rm /mnt/s/f", kills_relay=True)
 
 
 async def btrfs() -> None:
-    """The kernel mounts a file on btrfs by itself."""
     sh("modprobe btrfs; mkdir /mnt/b; truncate -s 256M /tmp/b; mkfs.btrfs -q /tmp/b; mount /tmp/b /mnt/b")
-    await direct("btrfs: s1\n\tpath /mnt/b")
+    await local(storage := "btrfs: s1\n\tpath /mnt/b")
+    await runs_full(storage, "raw", filling("/mnt/b/f"), "rm /mnt/b/f; sync -f /mnt/b")
 
 
 async def thin() -> None:
-    """The kernel mounts a thin volume by itself."""
-    sh("""modprobe dm_thin_pool; truncate -s 160M /tmp/pv; vgcreate ct $(losetup --find --show /tmp/pv)
+    """The pool's own wait for space is cut from 60 s to 3."""
+    sh("""modprobe dm_thin_pool; echo 3 >/sys/module/dm_thin_pool/parameters/no_space_timeout
+        truncate -s 160M /tmp/pv; vgcreate ct $(losetup --find --show /tmp/pv)
         lvcreate -y --type thin-pool -L 128M --poolmetadatasize 2M --poolmetadataspare n -n data ct""")
-    await direct("lvmthin: s1\n\tvgname ct\n\tthinpool data")
+    await local(storage := "lvmthin: s1\n\tvgname ct\n\tthinpool data")
+    fill = "lvcreate -V 128M -n f --thinpool ct/data; ! dd if=/dev/zero of=/dev/ct/f bs=1M oflag=direct"
+    await runs_full(storage, "raw", fill, "lvremove -y ct/f")
+
+
+async def zfs() -> None:
+    sh("modprobe zfs; truncate -s 256M /tmp/z; zpool create ct /tmp/z")
+    await local(storage := "zfspool: s1\n\tpool ct\n\tsparse 1")
+    fill = "zfs create -o reservation=$(($(zfs get -Hpo value available ct) - 2000000)) ct/f"
+    await runs_full(storage, "raw", fill, "zfs destroy ct/f")
 
 
 async def unprobed() -> None:

@@ -29,7 +29,7 @@ def test_a_point_in_time_is_taken_and_mounted_through_the_kernels_driver(real_ke
     walk(real_kernel, "points")
 
 
-def test_the_kernel_mounts_volumes_on_storages_with_snapshots(real_kernel: Vm) -> None:
+def test_volumes_on_btrfs_and_thin_pools_grow_and_wait_for_room(real_kernel: Vm) -> None:
     real_kernel.run("tee", "/usr/lib/udev/rules.d/59-kvorum-guest-disks.rules", input=RULES.read_text())
     real_kernel.start_udev()
     walk(real_kernel, "btrfs", "thin", "unprobed")

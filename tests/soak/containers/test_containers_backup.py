@@ -15,7 +15,7 @@ import pytest
 from backup_server import PASSWORD, USER, backup_server
 from chat_services import chat_services
 from metrics_world import eventually
-from plain_containers import cluster, create, needs_mounts, plain_runner, root_of  # noqa: F401
+from plain_containers import cluster, create, needs_mounts, plain_runner, root_of, started_by_0_6  # noqa: F401
 from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository, needs_restic
 from three_nodes import TaskFailed, ThreeNodes, until
@@ -166,7 +166,8 @@ async def test_the_mode_stop_restarts_the_container(cluster: ThreeNodes) -> None
 async def test_a_direct_mount_is_backed_up_from_a_snapshot_and_runs_the_hook(cluster: ThreeNodes) -> None:  # noqa: F811
     await cluster.add_lvm()
     await cluster.call("PUT", "/storage/thin", {"content": "rootdir"})
-    await create(cluster, storage="thin", hostname="dns", start=1)
+    with started_by_0_6():
+        await create(cluster, storage="thin", hostname="dns", start=1)
     root, hook = root_of(cluster, "n1"), cluster.root / "hook"
     (root / "before").touch()
     hook.write_text(f'#!/bin/sh\n[ $1 != post-restart ] || echo "$3 $VMTYPE $HOSTNAME" >{root}/after\n')

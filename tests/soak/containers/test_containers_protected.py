@@ -49,7 +49,7 @@ def saved_count(cluster: Cluster, node: str, vmid: str) -> int:
     return int(last)
 
 
-@pytest.mark.parametrize(("vmid", "kind"), [(300, "btrfs"), (310, "dir")], ids=["direct", "served"])
+@pytest.mark.parametrize(("vmid", "kind"), [(300, "btrfs"), (310, "dir")], ids=["raw", "qcow2"])
 def test_every_copy_of_a_running_container_has_what_it_wrote(own: Cluster, vmid: int, kind: str) -> None:
     ct, clone, restored = map(str, range(vmid, vmid + 3))
     place = ("--path", "/mnt/btrfs/ct") if kind == "btrfs" else ("--path", "/var/lib/ct", "--format", "qcow2")

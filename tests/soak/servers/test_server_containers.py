@@ -83,20 +83,17 @@ def reclaimed_pages(server: Server) -> int:
     return sum(map(int, re.findall(r"\d+", server.shell("grep -E 'pgsteal_(kswapd|direct)' /proc/vmstat"))))
 
 
-def back_up_a_direct_mount(server: Server) -> None:
+def back_up_a_thin_volume(server: Server) -> None:
     settings = ("--rootfs", "thin:0.125", "--memory", "16", "--swap", "0", "--start", "1")
     server.run("pct", "create", "300", server.offer_template(), *settings)
-    inside(server, "grep '^/dev/[dm].* / ' /proc/mounts; cat >/bin/writer; chmod +x /bin/writer", WRITER)
+    inside(server, "grep '^/dev/nbd.* / ' /proc/mounts; cat >/bin/writer; chmod +x /bin/writer", WRITER)
     log = server.run("vzdump", "300", "--storage", "local", "--compress", "0")
     assert server.run("tar", "-xOf", re.search(r"/\S+\.tar", log)[0], "./bin/writer") == WRITER
     assert "point-" not in server.run("lvs")
 
 
 def replicate_a_writer(source: Server, target: Server) -> None:
-    answer = source.run("pvesr", "create-local-job", "300-0", target.name, "--schedule", "2099-1-1")
-    assert "restart" in answer.lower()
-    source.run("pct", "reboot", "300")
-    inside(source, "grep '^/dev/nbd.* / ' /proc/mounts")
+    source.run("pvesr", "create-local-job", "300-0", target.name, "--schedule", "2099-1-1")
     inside(source, ": >/dev/acknowledged; setsid writer >/dev/errors 2>&1 &")
     writes_on(source, 16)
     source.run("pvesr", "run", "300-0")
@@ -145,7 +142,7 @@ def read_all_from_the_replica(source: Server, target: Server) -> None:
 def test_a_replicated_container_loses_no_fsync_to_memory_pressure_a_crash_or_an_upgrade(servers) -> None:
     first, second, _ = servers
     add_thin_pools(first, second)
-    back_up_a_direct_mount(first)
+    back_up_a_thin_volume(first)
     replicate_a_writer(first, second)
     upgrade(first)
     take_the_memory(first)

@@ -15,10 +15,8 @@ from updating_nodes import PATH, ended, machines_of
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.configs import parse_config
-from kvorum.guests.status.statistics import read_records
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
-from kvorum.interface import Identity
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.qemu.qmp import Monitor
 from kvorum.replication.records.freshness_reader import FreshnessReader
@@ -267,19 +265,6 @@ async def test_what_only_vms_can_have_is_refused_with_the_reason(cluster: ThreeN
     await create(cluster, 201, "shared", mp0=f"{cluster.root},mp=/data")
     with pytest.raises(KvorumError, match=r"HA can't manage ct:201: .*mp0.*shared"):
         await cluster.manage(201)
-
-
-async def test_the_first_job_of_a_directly_mounted_container_asks_for_a_restart(cluster: ThreeNodes) -> None:
-    await cluster.add_lvm()
-    await cluster.call("PUT", "/storage/thin", {"content": "images,rootdir"})
-    await create(cluster, storage="thin")
-    await power(cluster, "start")
-    await until(
-        lambda: [each for each in read_records(cluster["n1"].store).get("n1", ()) if each.status == "running"]
-    )
-    warnings: list[str] = []
-    await cluster.answer(Identity("root@pam"), "POST", "/cluster/replication", JOB, warnings=warnings)
-    assert any("CT 200 needs a restart for fast runs" in warning for warning in warnings)
 
 
 async def test_ha_knows_a_container_only_by_its_own_prefix(cluster: ThreeNodes) -> None:

@@ -377,7 +377,8 @@ async def test_a_container_is_restarted_once_if_its_replication_needs_that(clust
     await cluster.add_lvm()
     await cluster.call("PUT", "/storage/thin", {"content": "images,rootdir"})
     await plain_containers.create(cluster, storage="thin")
-    await cluster.run("POST", "/nodes/n1/lxc/200/status/start")
+    with plain_containers.started_by_0_6():
+        await cluster.run("POST", "/nodes/n1/lxc/200/status/start")
     await until(
         lambda: any(each.status == "running" for each in read_records(cluster["n1"].store).get("n1", ()))
     )

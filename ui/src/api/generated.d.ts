@@ -1912,7 +1912,6 @@ export interface Answers {
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
-            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -1950,7 +1949,6 @@ export interface Answers {
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
-            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -1988,7 +1986,6 @@ export interface Answers {
             settings: { [key: string]: string };
             volumes: Array<string>;
             holders: Array<string>;
-            precedes_restart: 0 | 1;
           }>;
           obstacle?: {
             code: "alone" | "template" | "offline" | "right" | "no-target" | "no-snapshots" | "excluded" | "bound" | "unfit" | "needs-replica" | "no-storage" | "silent-storage" | "job-storage" | "job-failed" | "ruled-out" | "no-room-for-replica" | "no-room-for-backups";
@@ -2026,7 +2023,6 @@ export interface Answers {
           settings: { [key: string]: string };
           volumes: Array<string>;
           holders: Array<string>;
-          precedes_restart: 0 | 1;
         };
       }>;
       space: Array<{

@@ -11,10 +11,10 @@ A volume is an ordinary disk with ext4 on it::
 
 The kernel reaches a volume in one of these ways, which ``model.way_for`` chooses::
 
-    ext4 → the volume's own device
-    ext4 → loop device → raw file
     ext4 → /dev/nbdN → relay → QEMU: export → throttle "top-KEY" → "drive-KEY" → volume
     ext4 → loop device → nbdfuse → the same relay and QEMU    (on a kernel without the NBD driver)
+    ext4 → the volume's own device                            (only while the container is stopped)
+    ext4 → loop device → raw file                             (the same)
 """
 
 from kvorum.container.volumes.model import Mounted, Tree

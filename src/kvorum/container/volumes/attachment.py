@@ -56,6 +56,7 @@ LET_GO_S = 5.0
 """How long an idle file system may stay in use after it was unmounted."""
 _HELPER_DEADLINE_S = 30.0
 _POLL_S = 0.02
+_Connect = Callable[[str, Path, str], object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +117,7 @@ class Attachment:
 
     # Attaching
 
-    async def connect(self, config: ContainerConfig, wanted: Sequence[Mount], *, replicated: bool) -> None:
+    async def connect(self, wanted: Sequence[Mount]) -> None:
         """Give each of these volumes a block device."""
         # Only root may enter: here, a container's set-user-id programs belong to the node's root.
         self.folder.mkdir(mode=0o700, exist_ok=True)
@@ -130,7 +131,7 @@ class Attachment:
                 opened = await self._node.volumes.open(self.vmid, mount.volume)
                 way = model.way_for(
                     self._node.storages.of(opened.id).capabilities, opened.path, opened.format,
-                    self.record.purpose, replicated=replicated and mount.replicate, has_nbd=has_nbd,
+                    self.record.purpose, has_nbd=has_nbd,
                 )  # fmt: skip
                 entry = Entry(
                     key=mount.key, volume=str(opened.id), target=mount.path, way=way, format=opened.format,
@@ -254,25 +255,27 @@ class Attachment:
             await self.server.connect()
             return self.server
 
-    async def until_unserved(self) -> int | None:
-        """Wait until QEMU or the relay has ended. Returns QEMU's status, or ``None`` if that is unknown.
-
-        The status is 0 if only the relay has ended, because that loses no acknowledged write either.
-        """
-        if self.server is None:
-            return None
-        qemu = self.server.process
-        if not self.record.relay[0] or self.relay.runs:
-            processes = filter(None, (qemu, self.relay.process))
+    async def until_unserved(self) -> None:
+        """Wait until QEMU or the relay has ended."""
+        if self.server is not None and not self._has_lost_relay:
+            processes = filter(None, (self.server.process, self.relay.process))
             await until_first(*(asyncio.create_task(each.ended.wait()) for each in processes))
-        return qemu.status if qemu.ended.is_set() else 0
+
+    @property
+    def _has_lost_relay(self) -> bool:
+        return bool(self.record.relay[0]) and not self.relay.runs
+
+    @property
+    def can_replace_server(self) -> bool:
+        """Whether no acknowledged write is lost. The end of the relay alone loses none."""
+        qemu = self.server.process if self.server else None
+        status = None if qemu is None else qemu.status if qemu.ended.is_set() else 0
+        return model.can_reconnect(self.record.entries, status)
 
     async def replace_server(self) -> None:
         """Start a new QEMU or relay in place of one that has ended, and connect the devices to it."""
         if self.server is not None and not self.server.process.ended.is_set():
-            for entry in self._served():
-                with self.explaining(entry.key, entry.volume):
-                    await self._reconnect(kernel_nbd.await_reconnect, entry, self.server)
+            await self.mend_connections(kernel_nbd.await_reconnect)
             return
         if self.server is not None:
             await self.server.detach()
@@ -286,15 +289,19 @@ class Attachment:
                 server = await self._serve(entry, opened)
                 await self._reconnect(kernel_nbd.await_reconnect, entry, server)
 
-    async def mend_connections(self) -> None:
-        """Connect the devices whose export an earlier daemon has deleted, in order to enlarge a volume."""
-        if (server := self.server) is not None:
-            await server.connect()
-            for entry in self._served():
-                await server.export(entry.key)
-                if entry.way is Way.NBD:
-                    with self.explaining(entry.key, entry.volume):
-                        await self._reconnect(kernel_nbd.reconnect, entry, server)
+    async def mend_connections(self, how: _Connect = kernel_nbd.reconnect) -> None:
+        """Connect the devices that have lost their relay, or their export while a volume grew."""
+        if (server := self.server) is None:
+            return
+        await server.connect()
+        if self._has_lost_relay:
+            # The kernel repeats its unanswered writes. One that QEMU still has could overwrite newer data.
+            await server.disconnect_clients()
+        for entry in self._served():
+            await server.export(entry.key)
+            if entry.way is Way.NBD:
+                with self.explaining(entry.key, entry.volume):
+                    await self._reconnect(how, entry, server)
 
     async def grow(self, key: str, old_bytes: int, size_bytes: int) -> None:
         """Enlarge a volume and its block device. The volume's way must not be ``Way.FUSE``."""
@@ -323,7 +330,7 @@ class Attachment:
         await server.export(entry.key)
         await self._reconnect(kernel_nbd.await_reconnect, entry, server)
 
-    async def _reconnect(self, how: Callable[[str, Path, str], object], entry: Entry, server: Server) -> None:
+    async def _reconnect(self, how: _Connect, entry: Entry, server: Server) -> None:
         address = await self._relayed() if self.record.relay[0] else server.address
         await in_own_thread(partial(how, self._backend(entry), address, entry.key))
 
@@ -445,8 +452,13 @@ class Attachment:
         """Await work that writes to the volumes. If they hang, cut them off."""
         task = asyncio.ensure_future(work)
         try:
-            if not await self._patiently(asyncio.shield(task), patience_s):
-                await self.cut("its storage is full" if self.waiting else "its storage did not answer")
+            is_done = await self._patiently(asyncio.shield(task), patience_s)
+            if not is_done and (full := self.waiting):  # a cut would cost the other volumes' writes too
+                self.loss = self.loss or f"there was {full.lack_of_room}"
+                self.relay.give_up()
+                is_done = await self._patiently(asyncio.shield(task), LET_GO_S)
+            if not is_done:
+                await self.cut("its storage did not answer")
                 if not await self._patiently(asyncio.shield(task), LET_GO_S):
                     raise GuestError("a storage does not answer; check it")
         finally:

@@ -13,7 +13,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.container_config import DEFAULT_ID_MAP, IdMap, Mount
 from kvorum.storage import StorageKind
 from kvorum.storage.images.protocol import protocol_of
-from kvorum.storage.model import Capabilities, SnapshotBy
+from kvorum.storage.model import Capabilities
 from kvorum.storage.roles.allocation import Allocation
 
 _USERS = 65_536
@@ -110,18 +110,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """Why the served volumes no longer work."""
 
 
-def way_for(
-    capabilities: Capabilities, path: Path, format: str, purpose: Purpose, *, replicated: bool, has_nbd: bool
-) -> Way:
+def way_for(capabilities: Capabilities, path: Path, format: str, purpose: Purpose, *, has_nbd: bool) -> Way:
     """Returns the way to a volume.
 
-    QEMU serves what the kernel can't read, and what needs its locks on a shared storage. While the container
-    runs, QEMU also serves a volume whose backups or replicas need it to hold a point in time.
+    QEMU serves every volume of a running container, because only then can a write wait for space. For a
+    stopped one, QEMU serves what the kernel can't read, and what needs its locks on a shared storage.
     """
     protocol = protocol_of(path)
-    has_snapshots = capabilities.snapshots_of(format) is SnapshotBy.STORAGE
-    needs_points = purpose is Purpose.RUN and (replicated or not has_snapshots)
-    if format != "raw" or protocol == "rbd" or capabilities.shared or needs_points:
+    if purpose is Purpose.RUN or format != "raw" or protocol == "rbd" or capabilities.shared:
         return Way.NBD if has_nbd else Way.FUSE
     return Way.LOOP if protocol == "file" else Way.DEVICE
 

@@ -11,6 +11,7 @@ For the protocol, see doc/proto.md of the NBD project.
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import struct
 import sys
@@ -166,8 +167,15 @@ def _serve(client: socket.socket, address: str, prefix: str) -> None:
         _Connection(client, server, prefix).run()
 
 
+def _end_process(failure: threading.ExceptHookArgs) -> None:
+    """The daemon replaces a relay that has ended, but would not notice one that has dropped a connection."""
+    threading.__excepthook__(failure)
+    os._exit(1)
+
+
 def main(descriptor: int, address: str, prefix: str) -> None:
     """Serve the listening socket until the process is killed."""
+    threading.excepthook = _end_process
     listener = socket.socket(fileno=descriptor)
     while True:
         threading.Thread(target=_serve, args=(listener.accept()[0], address, prefix)).start()

@@ -147,6 +147,10 @@ class Server:
             export = {"type": "nbd", "id": key, "name": key, "node-name": top_node(key), "writable": True}
             await self.monitor.execute("block-export-add", export)
 
+    async def disconnect_clients(self) -> None:
+        """Delete the volumes' exports, and wait until QEMU has completed their requests."""
+        await nbd_server.end_exports(self.monitor, [*self.drives])
+
     async def grow(self, key: str, size_bytes: int) -> None:
         """Enlarge a volume. QEMU refuses that for an exported one, so the caller must ``export`` it again."""
         await nbd_server.end_exports(self.monitor, [key])

@@ -58,7 +58,6 @@ class ContainerVolumes:
         resources: HostResources,
         directory: Path,
         qemu_binary: Callable[[], str],
-        is_replicated: Callable[[int], bool],
         tracker: Tracker,
     ) -> None:
         files = RunFiles(directory.resolve())  # the kernel's mount table has real paths
@@ -69,7 +68,6 @@ class ContainerVolumes:
         self.directory = files.directory
         self.opened = volumes
         self._storages = storages
-        self._is_replicated = is_replicated
         self._attachments: dict[int, Attachment] = {}
         self._unwanted: set[int] = set()
         """The containers whose volumes are attached, although nobody uses them."""
@@ -300,7 +298,7 @@ class ContainerVolumes:
             try:
                 self._node.files.prepare()
                 self.directory.chmod(0o711)
-                await attachment.connect(config, wanted, replicated=self._is_replicated(vmid))
+                await attachment.connect(wanted)
             except OSError as error:
                 raise GuestError(f"CT {vmid}: its volumes can't be attached: {error}") from error
             self._keep(attachment)
@@ -362,19 +360,21 @@ class ContainerVolumes:
                 log.error("%s", error)
         short_lives = 0
         while not attachment.record.lost:
-            began, status = time.monotonic(), await attachment.until_unserved()
+            began = time.monotonic()
+            await attachment.until_unserved()
             if attachment.record.lost:
                 break
             short_lives = short_lives + 1 if time.monotonic() - began < MIN_SERVER_LIFE_S else 0
             reason = "a process that served them has ended"
-            if model.can_reconnect(attachment.record.entries, status) and short_lives <= MAX_SHORT_LIVES:
+            if attachment.can_replace_server and short_lives <= MAX_SHORT_LIVES:
                 log.warning(
                     "CT %d: a process that serves its volumes has ended; starting another", attachment.vmid
                 )
                 try:
                     async with attachment.lock:
-                        await attachment.replace_server()
-                    continue
+                        if attachment.can_replace_server:  # QEMU may have ended after the relay
+                            await attachment.replace_server()
+                            continue
                 except KvorumError as error:
                     reason += f", and no other could take over: {error}"
             await attachment.cut(reason)

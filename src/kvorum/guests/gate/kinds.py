@@ -214,6 +214,8 @@ class Operation:
     """The time limit of a shutdown, in seconds."""
     force: bool = False
     """Whether a shutdown switches the guest off after its time limit."""
+    keeps_writes: bool = False
+    """Whether a shutdown fails despite ``force`` if the guest's writes wait for space."""
     target: str = ""
     """The target node of a migration."""
     storages: Mapping[str, str] = field(default_factory=dict)

@@ -41,8 +41,7 @@ _FREE = frozenset(
     {"description", "hookscript", "lock", "onboot", "protection", "startup", "tags", "template"}
 )
 """The settings that leave a running container as it is."""
-_FREE_MOUNT_OPTIONS = frozenset({"backup", "shared", "size"})
-"""``replicate`` is not among them, because it decides whether QEMU serves the volume."""
+_FREE_MOUNT_OPTIONS = frozenset({"backup", "replicate", "shared", "size"})
 
 
 class LiveChanges(Protocol):

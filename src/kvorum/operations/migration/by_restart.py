@@ -23,8 +23,9 @@ async def migrate(services: Services, restarts: Restarts, options: MigrationOpti
     """Raises ``KvorumError``. HA starts its own containers, and this function all others."""
     manager, copies, vmid, target = services.manager, services.copies, options.vmid, options.target
     shutdown = Operation(
-        Kind.SHUTDOWN, vmid, options.origin, who=options.who, timeout=options.timeout_s, force=True
-    )
+        Kind.SHUTDOWN, vmid, options.origin, who=options.who, timeout=options.timeout_s, force=True,
+        keeps_writes=True,
+    )  # fmt: skip
     async with contextlib.AsyncExitStack() as stack:
         async with manager.gate.lead_up(options.operation):
             migration, start = Migration(services, replace(options, online=False), log), None

@@ -544,7 +544,7 @@ class PointsInTime(Participant):
         if direct and active.layer == running.REPLICATION:
             task_log.warn(
                 f"each run compares all of {', '.join(direct)}, because {point.config.label} was started "
-                f"without a replication job; restart it once (pct reboot {point.vmid})"
+                f"by an earlier version; restart it once (pct reboot {point.vmid})"
             )
 
     async def _begin_running(

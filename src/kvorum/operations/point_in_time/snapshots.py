@@ -1,6 +1,7 @@
 """Holds a point in time of directly mounted volumes in snapshots of their storages.
 
-Such a point has no dirty bitmaps, so its reader always compares the whole volumes.
+Only a container that has run since 0.6 has such volumes. Such a point has no dirty bitmaps, so its reader
+always compares the whole volumes.
 """
 
 from __future__ import annotations

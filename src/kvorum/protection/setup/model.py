@@ -101,8 +101,6 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """The CDs that are ejected, or the backups that are kept."""
     holders: list[str] = []
     """The two nodes that keep each backup, if the job has a second node."""
-    precedes_restart: bool = False
-    """Whether a later step restarts the container, so that this one need not ask for that."""
 
 
 class Shortage(msgspec.Struct, frozen=True, kw_only=True):

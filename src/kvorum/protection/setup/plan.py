@@ -276,8 +276,7 @@ def _with_restart(
         return steps
     if _missing_right([restart], guest, cluster):  # a slow replica is better than none
         return steps
-    before = [msgspec.structs.replace(step, precedes_restart=True) for step in steps[:-1]]
-    return [*before, restart, *steps[-1:]]
+    return [*steps[:-1], restart, *steps[-1:]]
 
 
 def _replica_on(node: str, guest: GuestFacts, cluster: ClusterFacts) -> NewReplica:

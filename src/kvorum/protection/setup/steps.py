@@ -24,7 +24,6 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.model import Step
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender
-from kvorum.replication.transfer.storages import NeedsRestart
 from kvorum.storage import Storages
 from kvorum.tasks import TaskRunner, scheduler
 from kvorum.tasks.remote import REPORT_S
@@ -78,10 +77,7 @@ class Steps:
     async def _set_up_job(self, ctx: Context, step: Step) -> Taken:
         if step.kind == "enable-job":
             return await self.call(ctx, "PUT", f"/cluster/replication/{step.job}", {"disable": 0})
-        settled = (NeedsRestart,) if step.precedes_restart else ()
-        return await self.call(
-            ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job}, settled
-        )
+        return await self.call(ctx, "POST", "/cluster/replication", {**step.settings, "id": step.job})
 
     async def _set_onboot(self, ctx: Context, vmid: int) -> Taken:
         config = ctx.service(GuestManager).registry.config(vmid)
@@ -131,18 +127,8 @@ class Steps:
         change = {"vmid": f"{job.options['vmid']},{vmid}", "digest": file.digest}
         return await self.call(ctx, "PUT", f"/cluster/backup/{quote(job.id, safe='')}", change)
 
-    async def call(
-        self,
-        ctx: Context,
-        verb: str,
-        path: str,
-        parameters: Mapping[str, object],
-        settled: tuple[type, ...] = (),
-    ) -> Taken:
-        """Call an API method on this node with the rights of the caller in ``ctx``.
-
-        ``settled`` has the classes of the warnings to leave out.
-        """
+    async def call(self, ctx: Context, verb: str, path: str, parameters: Mapping[str, object]) -> Taken:
+        """Call an API method on this node with the rights of the caller in ``ctx``."""
         match, pairs = (
             self._router.match(verb, path),
             [(key, str(value)) for key, value in parameters.items()],
@@ -152,9 +138,7 @@ class Steps:
         result, warnings = await self._caller.answer(match, ctx.identity, pairs)
         said = result.get("warnings", ()) if isinstance(result, dict) else ()  # as HA's answer has them
         upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
-        return Taken(
-            upid=upid, warnings=[str(text) for text in (*said, *warnings) if not isinstance(text, settled)]
-        )
+        return Taken(upid=upid, warnings=[str(text) for text in (*said, *warnings)])
 
 
 def _replicate(ctx: Context, vmid: int, job: str) -> Taken:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Literal
 
 import msgspec
@@ -15,7 +15,6 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry, config_file, owners
-from kvorum.guests.status.statistics import read_records
 from kvorum.interface import (
     Boolean,
     Command,
@@ -51,7 +50,6 @@ from kvorum.replication.records.config import (
     SYNC,
     changed,
     jobs,
-    jobs_of,
     sync_job,
     without,
 )
@@ -59,9 +57,7 @@ from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync import trims
 from kvorum.replication.transfer.room import forecast
 from kvorum.replication.transfer.source import replicated
-from kvorum.replication.transfer.storages import NeedsRestart
 from kvorum.storage import Storages
-from kvorum.storage.model import SnapshotBy
 from kvorum.store import Edit, Store, absences, edit_files
 
 _REMOVABLE = {
@@ -145,7 +141,6 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     check_node(p.target, store.membership.nodes, "target")
     sizes = _check_disks(ctx, vmid, source, p.target)
     ctx.warnings.extend(await forecast(store, ctx.service(Storages), vmid, source, p.target, sizes))
-    ctx.warnings.extend(_restart_warnings(ctx, vmid, source, sizes))
     settings = {"target": p.target, "source": source, **_settings(p)}
     if Registry(store).type_of(vmid) is GuestType.VM:
         settings.setdefault("freeze", "0")
@@ -174,29 +169,6 @@ def _check_type(store: Store, vmid: int, p: CreateParameters | UpdateParameters)
         raise ParameterError({"boot-test": NO_BOOT_TEST})
     if p.freeze is False:
         raise ParameterError({"freeze": "each run must freeze a container's volumes; leave this option out"})
-
-
-def _restart_warnings(ctx: Context, vmid: int, node: str, volumes: Iterable[VolumeId]) -> list[str]:
-    """Returns a warning if a running container has volumes whose changes nothing records.
-
-    Without a job, a container mounts a volume directly if the volume is raw and has its storage's snapshots.
-    """
-    store, storages = ctx.store, ctx.service(Storages)
-    if Registry(store).type_of(vmid) is GuestType.VM or jobs_of(store, vmid):
-        return []
-    if not any(each.vmid == vmid and each.status == "running" for each in read_records(store).get(node, ())):
-        return []
-    kinds = {volume: storages.open(storages.config().get(volume.storage)) for volume in volumes}
-    direct = [
-        f"'{volume}'"
-        for volume, kind in kinds.items()
-        if kind.format(volume) == "raw" and kind.capabilities.snapshots_of("raw") is SnapshotBy.STORAGE
-    ]
-    warning = (
-        f"CT {vmid} needs a restart for fast runs (pct reboot {vmid}). Until then, each run compares all of "
-        f"{', '.join(direct)} with the replica."
-    )
-    return [NeedsRestart(warning)] if direct else []
 
 
 def _check_is_new(store: Store, p: CreateParameters) -> None:

@@ -39,10 +39,6 @@ from kvorum.storage.volumes import MEASURED_FROM_BYTES
 from kvorum.store import Store
 
 
-class NeedsRestart(str):
-    """The warning that a container needs a restart before its storage's changes are recorded."""
-
-
 class StorageVolumes(Volumes):
     """Implements ``Volumes`` on real storages.
 

@@ -12,6 +12,8 @@ import ctypes
 import os
 import re
 import shutil
+import signal
+import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -31,7 +33,15 @@ from tenants import Rights
 from three_nodes import until
 
 from kvorum.container.lxc import staging
-from kvorum.container.volumes import ContainerVolumes, attachment, devices, freezing, model
+from kvorum.container.volumes import (
+    ContainerVolumes,
+    attachment,
+    devices,
+    freezing,
+    kernel_nbd,
+    model,
+    service,
+)
 from kvorum.container.volumes.attachment import Attachment
 from kvorum.container.volumes.problems import VolumeProblems
 from kvorum.container.volumes.server import PROCESS_NAME
@@ -48,7 +58,6 @@ from kvorum.operations.container.upkeep import Upkeep
 from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
-from kvorum.storage.kinds.registry import KINDS
 
 pytestmark = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),
@@ -398,14 +407,22 @@ async def test_a_full_volume_and_a_dead_server_are_problems(node: Node) -> None:
 
 @contextlib.asynccontextmanager
 async def writing_to_a_full_storage(
-    node: Node, format: str
+    node: Node, format: str, *, other_storage: bool = False
 ) -> AsyncIterator[tuple[Path, Path, asyncio.Task[str]]]:
     """Yields the file that fills the storage, a container's file, and the program that waits."""
     (images := node.storages.get("local").images).mkdir(parents=True)
     sh("mkfs.ext4", "-q", "-m0", node.root / "disk", "24M")
     sh("mount", "-o", "loop", node.root / "disk", images)
     try:
-        root = (await node.volumes.attach(await node.create(format), print))["rootfs"].path
+        config = await node.create(format)
+        if other_storage:
+            folders = {"local": images.parent, "other": node.root / "other"}
+            sections = (f"dir: {id}\n\tpath {path}\n\tcontent rootdir\n" for id, path in folders.items())
+            await node.store.write("storage.cfg", "\n".join(sections))
+            volume = await node.volumes.create(CT, "other", 32 * MIB, ignore_reservation, "qcow2")
+            text = f"{config.document.render()}mp0: {volume},mp=/srv\n"
+            await node.store.write(f"nodes/n1/lxc/{CT}.conf", text)
+        root = (await node.volumes.attach(node.config, print))["rootfs"].path
         node.volumes.wait_when_full(CT)
         (node.root / "data").write_bytes(DATA * 4)
         write = ("dd", f"if={node.root}/data", "bs=1M", "conv=fsync")
@@ -447,11 +464,42 @@ async def test_a_stop_ends_the_wait_for_room_and_keeps_what_was_flushed(node: No
         assert await VolumeProblems(node.volumes).find() == []
 
 
-@pytest.mark.xfail(strict=True, reason="the kernel reads raw volumes on btrfs, LVM-thin and ZFS by itself")
-def test_a_write_can_wait_on_every_storage_that_can_run_out_of_room() -> None:
-    capabilities, file = KINDS["btrfs"].typical_capabilities(), Path("/mnt/btrfs/disk.raw")
-    way = model.way_for(capabilities, file, "raw", model.Purpose.RUN, replicated=False, has_nbd=True)
-    assert way.is_served
+async def test_a_shutdown_without_room_keeps_the_writes_to_other_storages(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "PATIENCE_S", 1.0)
+    async with writing_to_a_full_storage(node, "raw", other_storage=True) as (_, file, writer):
+        (other := file.parent.with_name("mp0") / "file").write_bytes(DATA)
+        assert "no space left at rootfs" in await node.volumes.release(CT)
+        await asyncio.gather(writer, return_exceptions=True)
+        async with node.volumes.connected(node.config, ["mp0"]) as attached:
+            await attached.mount(node.config, print)
+            assert other.read_bytes() == DATA
+
+
+async def test_a_new_relay_waits_until_qemu_has_no_request_of_the_old_one(node: Node) -> None:
+    """A client stands in for a connection that QEMU still works on. No node here has the NBD driver."""
+    await node.volumes.attach(await node.create("raw"), print)
+    await node.volumes._stop_keeper(CT)
+    attached = node.volumes.attachments()[CT]
+    with kernel_nbd._open_export(attached.server.address, "rootfs")[0] as old:
+        await attached.relay.end(5.0)
+        await attached.mend_connections()
+        assert old.recv(1, socket.MSG_DONTWAIT) == b""
+
+
+async def test_a_qemu_that_is_killed_after_its_relay_is_not_replaced_for_qcow2(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await node.volumes.attach(await node.create("qcow2"), print)
+    attached, asked = node.volumes.attachments()[CT], list[int | None]()
+    monkeypatch.setattr(model, "can_reconnect", lambda _, status: asked.append(status) or status == 0)
+    async with attached.lock:
+        await attached.relay.end(5.0)
+        await until(lambda: asked)
+        attached.server.process.signal(signal.SIGKILL)
+        await attached.server.process.ended.wait()
+    assert (await node.volumes.until_lost(CT)).endswith("a process that served them has ended")
 
 
 async def test_a_container_never_waits_for_a_dead_relay(node: Node) -> None:

@@ -19,6 +19,7 @@ from kvorum.container.volumes import ContainerVolumes
 from kvorum.container.volumes.model import Entry, Way
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.status.row import guest_row
 from kvorum.lifecycle import container_runner as runner
 from kvorum.lifecycle.manager import GuestManager
@@ -132,6 +133,24 @@ async def test_a_container_is_frozen_while_its_write_waits_and_a_users_pause_out
     await node.found().pause()
     attachment.waiting = None
     assert followed() == ("paused", "1")
+
+
+@pytest.mark.parametrize(("force", "is_migration"), [(False, False), (True, True), (True, False)])
+async def test_only_a_forced_stop_gives_up_the_writes_that_wait_for_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, force: bool, is_migration: bool
+) -> None:
+    node = Node(tmp_path, monkeypatch)
+    node.volumes.in_use.return_value = Mock(waiting=Mock(lack_of_room="no space left at mp0"))
+    monkeypatch.setattr(running, "run", signalled := AsyncMock())
+    monkeypatch.setattr(node.manager, "require_running", Mock(return_value=node.found()))
+    operation = Operation(
+        Kind.SHUTDOWN, 200, Origin.USER, timeout=0.05, force=force, keeps_writes=is_migration
+    )
+    is_stopped = force and not is_migration
+    with contextlib.nullcontext() if is_stopped else pytest.raises(GuestError, match="at mp0; free"):
+        await node.manager.shut_down_held(operation, print)
+    assert node.volumes.give_up_waiting.called == is_stopped and not signalled.called
+    assert (tmp_path / "cgroup.freeze").read_text() == "1"
 
 
 def test_a_volume_that_is_not_mounted_is_never_taken_for_a_folder_of_the_node() -> None:

@@ -23,29 +23,27 @@ DEVICE, FILE, IMAGE = Path("/dev/pve/vm-1"), Path("/srv/vm-1"), Path("rbd:p/vm-1
 
 
 @pytest.mark.parametrize(
-    ("kind", "path", "format", "running", "stopped"),
+    ("kind", "path", "format", "stopped"),
     [
-        ("lvmthin", DEVICE, "raw", Way.DEVICE, Way.DEVICE),
-        ("zfspool", DEVICE, "raw", Way.DEVICE, Way.DEVICE),
-        ("btrfs", FILE, "raw", Way.LOOP, Way.LOOP),
-        ("btrfs", FILE, "qcow2", Way.NBD, Way.NBD),
-        ("lvm", DEVICE, "raw", Way.NBD, Way.DEVICE),
-        ("dir", FILE, "raw", Way.NBD, Way.LOOP),
-        ("dir", FILE, "qcow2", Way.NBD, Way.NBD),
-        ("nfs", FILE, "raw", Way.NBD, Way.NBD),
-        ("rbd", IMAGE, "raw", Way.NBD, Way.NBD),
+        ("lvmthin", DEVICE, "raw", Way.DEVICE),
+        ("zfspool", DEVICE, "raw", Way.DEVICE),
+        ("btrfs", FILE, "raw", Way.LOOP),
+        ("btrfs", FILE, "qcow2", Way.NBD),
+        ("lvm", DEVICE, "raw", Way.DEVICE),
+        ("dir", FILE, "raw", Way.LOOP),
+        ("dir", FILE, "qcow2", Way.NBD),
+        ("nfs", FILE, "raw", Way.NBD),
+        ("rbd", IMAGE, "raw", Way.NBD),
     ],
 )
-def test_qemu_serves_only_what_needs_it(
-    kind: str, path: Path, format: str, running: Way, stopped: Way
+def test_a_write_can_wait_on_every_storage_that_can_run_out_of_room(
+    kind: str, path: Path, format: str, stopped: Way
 ) -> None:
-    def way(purpose: Purpose, *, replicated: bool = False, has_nbd: bool = True) -> Way:
-        capabilities = KINDS[kind].typical_capabilities()
-        return model.way_for(capabilities, path, format, purpose, replicated=replicated, has_nbd=has_nbd)
+    def way(purpose: Purpose, *, has_nbd: bool = True) -> Way:
+        return model.way_for(KINDS[kind].typical_capabilities(), path, format, purpose, has_nbd=has_nbd)
 
-    assert (way(Purpose.RUN), way(Purpose.TASK), way(Purpose.ADMIN)) == (running, stopped, stopped)
-    assert way(Purpose.RUN, replicated=True) is Way.NBD
-    assert way(Purpose.RUN, has_nbd=False) is (Way.FUSE if running is Way.NBD else running)
+    assert (way(Purpose.RUN), way(Purpose.RUN, has_nbd=False)) == (Way.NBD, Way.FUSE)
+    assert (way(Purpose.TASK), way(Purpose.ADMIN)) == (stopped, stopped)
 
 
 def test_only_a_server_that_has_lost_nothing_is_replaced() -> None:
