@@ -17,8 +17,9 @@ In a terminal, a task shows its steps, warnings, a progress bar and its result, 
 everyday commands. `--verbose` or a pipe gets the whole log, and all commands. Ctrl-C stops the task.
 
 A command fails with the exit status 255 if its work is not done. One that acts on many guests tries all of
-them first. `ha-manager` only gives orders to HA, and does not wait for them. A repeated list such as `--tags`
-adds up, and any other option that is given twice with different values is refused.
+them first. `ha-manager` only gives orders to HA, and does not wait for them; `qm start` and `qm migrate` do.
+`qm guest exec` succeeds whatever its program returns, and prints the `exitcode`. A repeated list such as
+`--tags` adds up, and any other option that is given twice with different values is refused.
 
 `pvesh get|set|create|delete PATH` calls any [method of the API](../api/README.md), `pvesh ls PATH`
 lists what is below a path, and `pvesh usage PATH --verbose` explains the parameters.

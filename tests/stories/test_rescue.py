@@ -51,10 +51,11 @@ async def test_the_last_node_starts_the_guests_that_ha_cannot(cluster: ThreeNode
     question = await cluster.call("GET", ADOPT)
     assert "VM 100: the newest known state" in question and "have no replica: 102" in question
 
-    log = (await cluster.run("POST", ADOPT, {"yes": 1, "start-guests": 1})).log
+    with pytest.raises(TaskFailed, match=r"is rescued, but not all .* VM 102 stays off") as failure:
+        await cluster.run("POST", ADOPT, {"yes": 1, "start-guests": 1})
     assert cluster.runs_on(100) == "n2" and cluster.read(100) == 7
     assert (cluster.node_of(101), cluster.runs_on(101), cluster.node_of(102)) == ("n2", "", "n1")
-    assert "VM 102 stays off" in log and "ha-manager set 100 --state started" in log
+    assert "ha-manager set 100 --state started" in str(failure.value)
 
     process = cluster["n2"].service(GuestManager).running(100)
     for node in ("n1", "n3"):
@@ -101,6 +102,7 @@ async def test_a_rescue_that_has_started_no_guest_says_so_and_can_be_repeated(
 ) -> None:
     await replicated(cluster)
     await cluster.manage(100)
+    await cluster.create(101, scsi0=LOCAL)  # it has no replica, but need not run
     await cluster["n3"].kill()
     await cluster["n1"].kill()
     assert "HA has no majority" in await cluster.call("GET", ADOPT)

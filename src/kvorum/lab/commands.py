@@ -15,6 +15,7 @@ from typing import NoReturn, ParamSpec
 import click
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.repeated_options import Group
 from kvorum.lab import needs, plan
 from kvorum.lab.client import Lab
 
@@ -34,7 +35,7 @@ def _report_errors(command: Callable[P, None]) -> Callable[P, None]:
     return wrapper
 
 
-@click.group()
+@click.group(cls=Group)
 @click.option(
     "--dir",
     "directory",

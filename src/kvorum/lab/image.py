@@ -17,6 +17,7 @@ import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from kvorum.core.repeated_options import Once
 from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.guest import disk, initramfs
 from kvorum.lab.guest.packages import Apt, FetchFailed, run
@@ -190,7 +191,7 @@ def contents(root: Path, pulse: bytes, tools: Tools) -> dict[str, initramfs.Entr
 def main(argv: Sequence[str]) -> int:
     """``kvorum lab image``: build the image if needed and print its path."""
     parser = argparse.ArgumentParser(prog="kvorum lab image", description="Make the test guest's disk image.")
-    parser.add_argument("--output", type=Path, help="also copy the image to this path")
+    parser.add_argument("--output", action=Once, type=Path, help="also copy the image to this path")
     parser.add_argument("--refresh", action="store_true", help="look for newer Debian packages")
     options = parser.parse_args(argv)
     try:

@@ -19,6 +19,7 @@ from kvorum.access import GeneratedPassword, PamRealm, Realm, stored_password
 from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths, default_directory
+from kvorum.core.repeated_options import Once
 from kvorum.server import pvedaemon, pveproxy, sample_vm
 from kvorum.server.daemon import allow_many_connections, plain_errors, wait_for_stop_signal
 from kvorum.server.forward import PORT
@@ -26,25 +27,10 @@ from kvorum.server.listen import PortTaken
 from kvorum.server.standalone import own_store
 
 
-class _Once(argparse.Action):
-    """Stores an option's value, and refuses a second one that differs."""
-
-    def __call__(
-        self,
-        parser: argparse.ArgumentParser,
-        found: argparse.Namespace,
-        value: object,
-        option: str | None = None,
-    ) -> None:
-        if vars(found).setdefault(f"_given_{self.dest}", value) != value:
-            parser.error(f"{option} is given twice with different values; give it once")
-        setattr(found, self.dest, value)
-
-
 def parser() -> argparse.ArgumentParser:
     """Returns the parser for the command's options."""
     options = argparse.ArgumentParser(prog="kvorum serve", description=__doc__)
-    options.register("action", None, _Once)
+    options.register("action", None, Once)
     options.add_argument("--dir", type=Path, default=None, help="directory for all data")
     options.add_argument(
         "--port", type=_port, default=PORT, help="port of the web page (default: %(default)s)"

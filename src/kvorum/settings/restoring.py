@@ -74,7 +74,8 @@ def check_idle(ctx: Context) -> None:
 
 
 async def enable_ha(ctx: Context, log: TaskLog) -> None:
-    """Start HA's services on the fresh nodes, if a guest is under HA."""
+    """Start HA's services on the fresh nodes, if a guest is under HA. Raises ``KvorumError``."""
+    failed = []
     step = msgspec.json.encode(Step(kind="enable-ha", text="enable HA", nodes=[])).decode()
     for resource in read_file(ctx.store, RESOURCES).file.sections[:1]:
         for node in nodes_without_ha(ctx.store):
@@ -85,6 +86,12 @@ async def enable_ha(ctx: Context, log: TaskLog) -> None:
                 )
             except KvorumError as error:
                 log.warn(f"HA is not enabled on node '{node}': {error}")
+                failed.append(node)
+    if failed:
+        raise KvorumError(
+            f"the cluster is released, but HA is not enabled on {', '.join(failed)}; run "
+            "'systemctl enable --now pve-ha-lrm pve-ha-crm' there"
+        )
 
 
 def _describe(way: Way, config: GuestConfig, plan: Plan) -> None:
@@ -203,14 +210,14 @@ class Restore:
             plan.add(Part.LEFT_OUT, "the disks of guests that the settings don't know", *unknown)
 
     async def run(self, log: TaskLog) -> None:
-        """Carry out the plan. Raises ``KvorumError`` at the end if a guest's restore has failed."""
+        """Carry out the plan. Raises ``KvorumError`` at the end if the cluster or a guest is not back."""
         for line in self.lines:
             log.line(detail(line))
         await self._restore_own_files(log)
         await edit_files(self._store, self._commit, who=self._ctx.identity.name)
         await self._ctx.service(Upgrade).migrate_store()
         log.line("the settings are back")
-        await self._create_cluster(log)
+        failures = await self._create_cluster(log)
         failed = []
         for vmid, way in self._ways.items():
             try:
@@ -224,9 +231,9 @@ class Restore:
                 log.warn(f"{self._configs[vmid].label} is not restored: {error}")
                 failed.append(str(vmid))
         if failed:
-            raise KvorumError(
-                f"these guests are not back: {', '.join(failed)}; mend that, and run this again"
-            )
+            failures.append(f"these guests are not back: {', '.join(failed)}")
+        if failures:
+            raise KvorumError(f"{'; '.join(failures)}; mend that, and run this again")
         absent = records.absent_nodes(edit := Edit(self._store), adoption.unfinished(edit))
         join = f", let {' and '.join(absent)} join" if absent else ""
         back = sum(not way.obstacle for way in self._ways.values())
@@ -263,17 +270,21 @@ class Restore:
             move = Move(edit, replace(content, node=old, others=files), old, {}, storages=ids)
             await snippets.restore(storages, snippets.wanted(move, storages.config()), log)
 
-    async def _create_cluster(self, log: TaskLog) -> None:
+    async def _create_cluster(self, log: TaskLog) -> list[str]:
+        """Returns the failure, if there is one. The guests can come back without the cluster."""
         store, name = self._store, adoption.unfinished(Edit(self._store)).cluster
         if not name or store.membership.cluster is not None:
-            return
+            return []
         log.line(f"creating the cluster '{name}'")
+        failures = []
         try:
             await self._call("/cluster/config", {"clustername": name}, log)
         except KvorumError as error:
-            log.warn(f"the cluster is not created ({error}); run 'pvecm create {name}' later")
+            failures.append(f"the cluster '{name}' is not created ({error})")
+            log.warn(failures[0])
         with contextlib.suppress(TimeoutError):  # the next step then says so
             await until(lambda: store.membership.quorate, on=[store.watch_membership], within_s=WAIT_S)
+        return failures
 
     async def _restore_guest(self, config: GuestConfig, backup: str, log: TaskLog) -> None:
         log.line(f"restoring {config.label}")

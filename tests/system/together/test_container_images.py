@@ -57,6 +57,14 @@ def release(cluster: ThreeNodes) -> int:
     return int(text)
 
 
+@pytest.mark.parametrize("start", [0, 1])
+async def test_the_removal_of_an_images_variable_is_refused(cluster: ThreeNodes, start: int) -> None:
+    await create(cluster, ostemplate=image(cluster, 1), start=start)
+    with pytest.raises(KvorumError, match="RELEASE: an image's variable can't be removed"):
+        await cluster.call("PUT", CONFIG, {"unset-env": "RELEASE"})
+    await cluster.call("PUT", CONFIG, {"unset-env": "ABSENT"})  # a state that already holds is a success
+
+
 async def test_data_on_the_root_moves_to_a_volume_that_all_images_share(cluster: ThreeNodes) -> None:
     await create(cluster, ostemplate=image(cluster, 1), env="KEY=mine", start=1)
     path(cluster, "var/data/row").write_text("1")

@@ -23,6 +23,8 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.access import read_users
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.corosync import ConfiguredNode
+from kvorum.corosync.configuration import new_cluster
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.moving.before_move import System
 from kvorum.settings import members, record, restoring, shelves
@@ -113,6 +115,29 @@ async def test_guests_come_back_from_disks_and_backups_and_stay_paused(three_nod
         assert await new.codes() == ["settings-waiting"]
         await new.run("POST", f"{PATH}/release", {"forget": 1})
         assert await new.codes() == []
+
+
+async def test_a_restore_without_its_cluster_and_a_release_without_ha_fail(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, "n1", scsi0="local:0.01")
+    await three_nodes.store.write("ha/resources.cfg", "vm: 100\n\tstate ignored\n")
+    corosync = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "127.0.0.1"}))
+    await three_nodes.store.write("corosync.conf", corosync.text)
+    await three_nodes.run("POST", VZDUMP, {"settings": 1, "storage": "shared"})
+    request = {"keyfile": await three_nodes.call("POST", f"{PATH}/key"), "yes": 1}
+    async with fresh_after(three_nodes) as new:
+        new.store.set_membership(MemoryStore("n1").membership)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(restoring.Restore, "_call", create := AsyncMock(side_effect=KvorumError("no link")))
+            with pytest.raises(TaskFailed, match=r"'home' is not created \(no link\); mend that"):
+                await new.run("POST", f"{PATH}/restore", request)
+            assert new.node_of(100) == "n1"
+            create.side_effect = None
+            await new.run("POST", f"{PATH}/restore", request)
+            assert create.await_count == 2
+
+            patch.setattr(restoring, "nodes_without_ha", lambda store: ["n9"])
+            with pytest.raises(TaskFailed, match="is released, but HA is not enabled on n9"):
+                await new.run("POST", f"{PATH}/release")
 
 
 async def test_the_settings_of_an_earlier_release_are_migrated_by_their_restore(

@@ -41,6 +41,25 @@ def test_all_words_after_the_machine_reach_the_program(tmp_path, monkeypatch, wo
     assert calls == [words, words]
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "lab --dir {0} up --nodes 98 --nodes=99",
+        "lab --dir {0} --dir {0}/other status",
+        "lab --dir {0} loss 5 --link 0 --link 1",
+        "lab --dir {0} image --output {0}/a --output {0}/b",
+        "ha simulate --seed 1 --seed 2",
+    ],
+)
+def test_an_option_with_two_values_is_refused(tmp_path, line):
+    done = CliRunner().invoke(main, line.format(tmp_path).split())
+    assert done.exit_code == 2 and "is given twice with different values" in done.output
+
+
+def test_an_option_may_repeat_its_value(tmp_path):
+    assert "The lab is not up" in run(tmp_path, "loss", "5", "--link", "0", "--link", "0").output
+
+
 def test_an_impossible_lab_gives_one_error_message(tmp_path):
     done = run(tmp_path, "up", "--nodes", "99")
     assert done.exit_code == 1

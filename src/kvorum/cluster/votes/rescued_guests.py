@@ -8,6 +8,7 @@ import contextlib
 from kvorum.cluster.votes import taken_from_ha
 from kvorum.cluster.votes.rescue_plan import RescuePlan
 from kvorum.core.errors import KvorumError
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Origin
 from kvorum.guests.registry import owners
 from kvorum.interface import Caller, Context, Router, TaskLog
@@ -55,7 +56,8 @@ async def replicas(ctx: Context, plan: RescuePlan) -> dict[int, KeptCopy | None]
 async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
     """Move the lost guests to their replicas on this node, and start the guests here that should run.
 
-    If a move or a start fails, the others go on, and ``KvorumError`` is raised at the end.
+    If a move fails, or a guest that should run stays off, the others go on, and ``KvorumError`` is raised at
+    the end.
     """
     manager, requested = ctx.service(GuestManager), await _ha_states(ctx)
     states = {vmid: state for vmid, state in requested.items() if state != "ignored"}
@@ -67,7 +69,9 @@ async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
         if plan.ha_works and vmid in states:
             log.line(f"{label} is left to HA; if HA waits, start it from '{timeline}'")
         elif copy is None or copy.node != ctx.store.node:
-            log.warn(f"{label} stays off, because this node has no current replica of it; see '{timeline}'")
+            text = f"{label} stays off, because this node has no current replica of it; see '{timeline}'"
+            log.warn(text)
+            failures += [text] * (vmid in started or (vmid not in states and _has_onboot(manager, vmid)))
         else:
             failures += await _move_here(ctx, vmid, copy, log, will_start=vmid in started)
     due = []
@@ -76,8 +80,20 @@ async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
             due += [vmid] * (vmid in started or starts_at_boot(manager, vmid))
         elif not plan.ha_works and await _take_from_ha(ctx, vmid, states[vmid], log):
             due += [vmid] * (vmid in started)
+        elif not plan.ha_works and vmid in started and manager.running(vmid) is None:
+            failures.append(f"{manager.label(vmid)} is left to HA, which has no majority")
     if failures := failures + await start_in_order(manager, due, Origin.BULK, ctx.identity.name, log):
         raise KvorumError(f"the cluster is rescued, but not all guests have started: {failures[0]}")
+
+
+def _has_onboot(manager: GuestManager, vmid: int) -> bool:
+    """Like ``starts_at_boot``, for a guest of another node."""
+    if (file := manager.registry.find_file(vmid)) is None:
+        return False
+    with contextlib.suppress(KvorumError):
+        config = parse_config(vmid, file.text, file.path)
+        return config.flag("onboot") and not config.template
+    return True
 
 
 async def _move_here(ctx: Context, vmid: int, copy: KeptCopy, log: TaskLog, *, will_start: bool) -> list[str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from kvorum.core.repeated_options import Group
 from kvorum.ha.simulate import scenario
 from kvorum.ha.simulate.cluster import Cluster
 from kvorum.ha.simulate.faults import walk
@@ -15,7 +16,7 @@ from kvorum.ha.simulate.fields import WrongScenario
 from kvorum.ha.simulate.walk import Shape, Violation
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=Group, context_settings={"help_option_names": ["-h", "--help"]})
 def ha() -> None:
     """Try high availability without a cluster."""
 

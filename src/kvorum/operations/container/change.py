@@ -86,7 +86,7 @@ class ContainerChanges:
             running = manager.running(vmid) is not None
             if variables:
                 config = stored.with_raw_variables_in_env()
-                change = variables.added_to(change, config)
+                change = await variables.added_to(change, config)
             _check(config, change, running=running)
             manager.gate.ask_participants(replace(operation, drives=_new_drives(config, change)))
             new = NewVolumes(manager.storages, self._volumes, vmid, _altered(config, change))

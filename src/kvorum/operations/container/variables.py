@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
+import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from kvorum.container import image_roots
+from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import listed, stripped, visible
 from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.container_config import ContainerConfig, environment
+from kvorum.guests.container_config import ROOT, ContainerConfig, environment
 from kvorum.guests.gate import Kind
 from kvorum.interface import Context
 from kvorum.operations.parameters import LONGEST_SETTING
 from kvorum.operations.rights import Request, check_rights
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +29,7 @@ class VariableChange:
     given: Sequence[str]
     removed: Sequence[str]
 
-    def added_to(self, change: ConfigChange, config: ContainerConfig) -> ConfigChange:
+    async def added_to(self, change: ConfigChange, config: ContainerConfig) -> ConfigChange:
         """Returns the change with the new ``env``, and warns the caller. Raises ``KvorumError``.
 
         Call this under the guest's gate, so that two requests for different variables both count.
@@ -46,11 +52,15 @@ class VariableChange:
         raw = {
             line.unquoted.partition("=")[0] for line in config.raw if line.key.startswith("lxc.environment")
         }
-        if names := sorted(raw & {*after, *self.removed}):
+        if names := sorted(raw & {*self.removed, *(each.partition("=")[0] for each in self.given)}):
+            raise ParameterError({"env": f"raw lines overrule {listed(names)}; ask root to remove them"})
+        if names := sorted(raw & after.keys()):
             self.ctx.warnings.append(f"env: raw lines overrule {listed(names)}; ask root to remove them")
-        if unknown := sorted({*self.removed} - before.keys() - raw):
-            hint = " of its own; an image's variable can only get another value" * config.may_have_image
-            self.ctx.warnings.append(f"unset-env: {config.label} has no {visible(listed(unknown))}{hint}")
+        if unknown := sorted({*self.removed} - before.keys()):
+            if kept := sorted({*unknown} & await _image_variables(self.ctx, config)):
+                reason = "an image's variable can't be removed; give it another value with --set-env"
+                raise ParameterError({"unset-env": f"{visible(listed(kept))}: {reason}"})
+            self.ctx.warnings.append(f"unset-env: {config.label} has no {visible(listed(unknown))}")
         return change
 
     def _edited(self, before: dict[str, str]) -> str:
@@ -75,3 +85,17 @@ class VariableChange:
             reason = r"remove the blank at its end, or the '\0' in it"
             raise ParameterError({"env": f"the file can't hold the value of '{altered[0][0]}'; {reason}"})
         return text
+
+
+async def _image_variables(ctx: Context, config: ContainerConfig) -> set[str]:
+    """Returns the names of all variables with which a container from an image would start."""
+    if not config.may_have_image or ROOT not in config.disks:
+        return set()
+    async with contextlib.AsyncExitStack() as stack:
+        volumes = ctx.service(ContainerVolumes)
+        if (attachment := volumes.attachment(config.vmid)) is None:
+            attachment = await stack.enter_async_context(volumes.connected(config, [ROOT]))
+            await attachment.mount(config, log.info)
+        if (root := attachment.mounted.get(ROOT)) is None:
+            return set()
+        return {*(await image_roots.with_image_values(config.applied(), root, log.info)).env}

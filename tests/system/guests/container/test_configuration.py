@@ -448,10 +448,11 @@ async def test_raw_variables_count_as_env(world: World, monkeypatch: pytest.Monk
     assert (await world.ask(f"GET {ONE}/config"))["env"] == "TZ=A\0B=1"
     run(world, monkeypatch)
     await world.set(set_env="TZ=B")
-    await world.set(set_env="C=2")
-    assert any("raw lines overrule C" in each for each in world.warnings)
+    for overruled in ({"set_env": "C=2"}, {"unset_env": "C"}):
+        with pytest.raises(ParameterError, match="raw lines overrule C"):
+            await world.set(**overruled)
     assert world.config.env == {"TZ": "A", "B": "1"} and len(world.config.raw) == 1
-    assert world.config.applied().env == {"TZ": "B", "B": "1", "C": "2"}
+    assert world.config.applied().env == {"TZ": "B", "B": "1"}
 
 
 async def test_an_image_and_single_variables_pass_the_checks_of_env(
