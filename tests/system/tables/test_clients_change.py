@@ -41,7 +41,7 @@ READ_ONLY = {
     "/access/domains/{realm}": {"type", "username-claim"},
     "/access/tfa/{userid}/{id}": {"type", "created"},
     "/cluster/acme/plugins/{id}": {"type", "plugin", "kvorum-settings"},
-    "/cluster/backup/{id}": {"type", "next-run"},
+    "/cluster/backup/{id}": {"type", "next-run", "kvorum-defaults"},
     "/cluster/ha/groups/{group}": {"type"},
     "/cluster/ha/resources/{sid}": {"type"},
     "/cluster/metrics/server/{id}": {"type", "kvorum-has-secret"},
