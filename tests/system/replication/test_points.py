@@ -36,13 +36,16 @@ def point(number: int, sent: int = 0) -> Point:
 def test_the_oldest_restore_points_are_removed_unless_they_are_being_read() -> None:
     replica = Replica(job="100-0", vmid=100, guest="a", volumes={"scsi0": ("local:a", 1)})
     for number in range(5):
-        replica = completed(replica, point(number, 10 * number), keep=Retention.last(2), held=[point(1).id])
+        replica = completed(replica, point(number, 10 * number), keep=Retention.last(2), held=[point(1).id])[
+            0
+        ]
     assert [int(kept_point.id, 16) for kept_point in replica.points] == [1, 3, 4]
     assert list(space(replica).values()) == [20 + 30, 40, 0]
     assert replica.points[0].disks == {"scsi0": "local:a"}
     assert find_point(replica, "") is replica.newest and find_point(replica, "77") is None
     assert [
-        int(kept_point.id, 16) for kept_point in completed(replica, point(5), keep=Retention.last(1)).points
+        int(kept_point.id, 16)
+        for kept_point in completed(replica, point(5), keep=Retention.last(1))[0].points
     ] == [5]
 
 
@@ -50,9 +53,9 @@ def test_the_point_that_undoes_a_rollback_stays_for_a_day() -> None:
     replica = Replica(job="100-0", vmid=100, guest="a")
     replica = completed(
         replica, replace(point(0), config="lock: rollback\nmemory: 64\n"), keep=Retention.last(1)
-    )
+    )[0]
     for at, expected in ((1, [0, 1]), (86_399, [0, 86_399]), (86_400, [86_400])):
-        replica = completed(replica, point(at), keep=Retention.last(1))
+        replica = completed(replica, point(at), keep=Retention.last(1))[0]
         assert [each.at for each in replica.points] == expected
 
 

@@ -34,8 +34,8 @@ USERS = {
         "storage/kinds/restic/storage.py",
         "storage/old_keys.py",
     },
-    "rules.expired": {"backup/snapshot_jobs/runner.py", "replication/records/replica.py"},
-    "rules.gives_way": {"operations/snapshots/undo.py", "replication/records/replica.py"},
+    "rules.expired": {"backup/snapshot_jobs/runner.py"},
+    "rules.gives_way": {"operations/snapshots/undo.py"},
     "rules.named": {
         "backup/methods/twins.py",
         "operations/container/change.py",

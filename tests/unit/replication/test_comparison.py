@@ -97,7 +97,7 @@ def test_a_doubt_or_a_restore_point_ends_a_draft() -> None:
     assert replica.base == "a"
     assert detoured(replica, "scsi0").draft == Draft(base="a", suspects={"scsi1": ""})
     assert (undrafted(replica).base, undrafted(replica).detoured) == ("", ("scsi0", "scsi1"))
-    assert completed(replica, Point(id="b", at=1, disks={}), Retention.last(1)).base == "b"
+    assert completed(replica, Point(id="b", at=1, disks={}), Retention.last(1))[0].base == "b"
 
 
 def test_the_remaining_time_follows_from_the_speed_so_far() -> None:

@@ -24,7 +24,7 @@ def at(**later):
 def after_runs(times, keep):
     replica = Replica(job="100-0", vmid=100, guest="g")
     for number, moment in enumerate(times):
-        replica = completed(replica, Point(id=str(number), at=moment, disks={}), keep)
+        replica = completed(replica, Point(id=str(number), at=moment, disks={}), keep)[0]
     return replica
 
 
@@ -49,6 +49,12 @@ def test_a_jump_of_the_clock_expires_no_point_early(hours):
     assert [point.at for point in after_runs(times, Retention.parse("keep-hourly=3")).points] == times
 
 
+def test_the_permit_of_a_run_comes_from_the_rules_and_not_from_what_the_record_has_lost(monkeypatch):
+    replica, new = after_runs([at(hours=1), at(hours=2)], HOURLY), Point(id="new", at=at(hours=3), disks={})
+    monkeypatch.setattr("kvorum.replication.records.replica._only", lambda points, ids: points[-1:])
+    assert {each.part for each in completed(replica, new, Retention.last(2))[1].things} == {"replica-0"}
+
+
 def test_a_resting_guests_point_stays_in_its_hour():
     replica = after_runs([at(minutes=5)], HOURLY)
     assert renewed(replica, "0", at(minutes=55), "", HOURLY).at == at(minutes=55)
@@ -57,10 +63,10 @@ def test_a_resting_guests_point_stays_in_its_hour():
 
 def test_only_middle_points_give_way_and_only_if_the_job_has_rules():
     replica, counts = after_runs((at(hours=hour) for hour in range(24)), HOURLY), []
-    assert thinned(replica, Retention.last(24), (), 1) == replica
-    assert "1" in [point.id for point in thinned(replica, HOURLY, ["1"], 1).points]
+    assert thinned(replica, Retention.last(24), (), 1)[0] == replica
+    assert "1" in [point.id for point in thinned(replica, HOURLY, ["1"], 1)[0].points]
     for _ in range(6):
-        counts.append(len((replica := thinned(replica, HOURLY, (), 1)).points))
+        counts.append(len((replica := thinned(replica, HOURLY, (), 1)[0]).points))
     assert counts == [13, 7, 4, 3, 2, 2] and [point.id for point in replica.points] == ["0", "23"]
 
 
@@ -94,9 +100,9 @@ def with_undo_point(until):
 @pytest.mark.parametrize("keep", [HOURLY, Retention.last(9)])
 def test_an_undo_point_gives_way_first_but_only_to_a_run_that_does_not_fit(keep):
     replica = with_undo_point(at(days=1))
-    assert [point.id for point in thinned(replica, keep, (), 1, is_full=True).points] == [*"01234"]
-    assert "undo" in [point.id for point in thinned(replica, keep, (), 1).points]
-    assert "undo" in [point.id for point in thinned(replica, keep, ["undo"], 1, is_full=True).points]
+    assert [point.id for point in thinned(replica, keep, (), 1, is_full=True)[0].points] == [*"01234"]
+    assert "undo" in [point.id for point in thinned(replica, keep, (), 1)[0].points]
+    assert "undo" in [point.id for point in thinned(replica, keep, ["undo"], 1, is_full=True)[0].points]
 
 
 @pytest.mark.parametrize("days", [-400, 400])
@@ -108,5 +114,5 @@ async def test_an_undo_point_lasts_for_a_real_day_whatever_the_clock_says(monkey
     begun, wrong = clock.now(), Point(id="new", at=time.time() + days * UNDO_S, disks={})
     for hours, stays in ((0, True), (23, True), (25, False)):
         monkeypatch.setattr(clock, "now", lambda hours=hours: begun + hours * 3600)
-        points = completed(replica, wrong, HOURLY, (), await holds.of(replica)).points
+        points = completed(replica, wrong, HOURLY, (), await holds.of(replica))[0].points
         assert ("undo" in [point.id for point in points]) == stays

@@ -332,13 +332,13 @@ def _only(points: Sequence[Point], ids: Collection[str]) -> tuple[Point, ...]:
 
 def thinned(
     replica: Replica, keep: Retention, held: Collection[str], now: float, *, is_full: bool = False
-) -> Replica:
-    """Returns the record without the restore points that give way for lack of space."""
+) -> tuple[Replica, Permit]:
+    """Returns the record without the restore points that give way for lack of space, and their permit."""
     retained = {each.id for each in replica.points if not (each.extra or each.until or each.job == NO_JOB)}
     going = keeping.giving_way(promises(replica, retained, held), thins=keep.gives_way, is_full=is_full)
     if not going.things or replica.before_loss:
-        return replica
-    return msgspec.structs.replace(replica, points=_without(replica, going), gave_way_at=now)
+        return replica, NOTHING
+    return msgspec.structs.replace(replica, points=_without(replica, going), gave_way_at=now), going
 
 
 def outlasting(replica: Replica) -> Replica:
@@ -369,8 +369,8 @@ def completed(
     held: Collection[str] = (),
     holds: Holds = NO_HOLDS,
     given_up: Permit = NOTHING,
-) -> Replica:
-    """Returns the replica's record with ``point`` added, and without the restore points that expire.
+) -> tuple[Replica, Permit]:
+    """Returns the replica's record with ``point`` added and the expired points removed, and their permit.
 
     An extra point displaces only extra points. So a stop never displaces the point that the user wants to
     roll back to. Nor does a point that undoes a rollback, which stays for ``UNDO_S``.
@@ -380,12 +380,14 @@ def completed(
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     inherited = (each for each in replica.inherited if {*each.disks.values()} <= {*replica.all_volumes})
     points = (*inherited, *replica.points, msgspec.structs.replace(point, disks=disks))
+    missed = things(replica.vmid, (*replica.inherited, *replica.before_loss))
+    lost = rules.vanished(missed, found=things(replica.vmid, points))
     replica = with_undo_times(msgspec.structs.replace(replica, points=points, inherited=()))
-    retained = _without(replica, _expiring(replica, keep, held, holds, given_up))
+    expired = _expiring(replica, keep, held, holds, given_up)
     session = "" if point.session else replica.session
-    return msgspec.structs.replace(
+    after = msgspec.structs.replace(
         replica,
-        points=retained,
+        points=_without(replica, expired),
         recent=(),
         detoured=(),
         unfinished=(),
@@ -393,6 +395,7 @@ def completed(
         draft=None,
         session=session,
     )
+    return after, expired | lost
 
 
 def renewed(
@@ -596,15 +599,3 @@ def unfinished(replica: Replica | None) -> Permit:
 def vanished(replica: Replica, after: Replica) -> Permit:
     """Returns the permit for the restore points that the volumes lack. ``after`` has those that are left."""
     return rules.vanished(states(replica), found=things(after.vmid, (*after.inherited, *after.points)))
-
-
-def expired(replica: Replica, after: Replica, held: Collection[str]) -> Permit:
-    """Returns the permit for what ``completed`` has dropped. A reader and an undo hold their points."""
-    kept = [each for each in replica.points if each.id in held or each.undoes_rollback(after.at)]
-    return rules.expired(states(replica) - states(after), kept=things(replica.vmid, kept))
-
-
-def giving_way(replica: Replica, after: Replica, held: Collection[str]) -> Permit:
-    """Returns the permit for what ``thinned`` has dropped. The newest point stays, and those being read."""
-    kept = [each for each in replica.points if each.id in held or each is replica.newest]
-    return rules.gives_way(states(replica) - states(after), kept=things(replica.vmid, kept))

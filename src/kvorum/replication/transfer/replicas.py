@@ -458,12 +458,10 @@ class Replicas:
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
         point = msgspec.structs.replace(point, ids=ids, stamps=stamps, rescue=holds.rescued_at or 0.0)
-        after = core.completed(replica, point, keep, held, holds, given_up)
-        permit = core.expired(replica, after, held)
+        after, permit = core.completed(replica, point, keep, held, holds, given_up)
         if is_short:
-            thinned = core.thinned(after, keep, held, point.at)
-            permit |= core.giving_way(after, thinned, held)
-            after = thinned
+            after, giving_way = core.thinned(after, keep, held, point.at)
+            permit |= giving_way
         needed = carried.pruned(after, self._wanted[job], self._receiving[job]).kept
         after = msgspec.structs.replace(after, kept=needed)
         assert after.newest is not None
@@ -491,9 +489,10 @@ class Replicas:
     async def give_way(self, replica: Replica, keep: Retention) -> int:
         """Remove undo or middle points from closed volumes. Returns their number. Raises ``KvorumError``."""
         held = [id for job, id in self._readers if job == replica.job]
-        if (after := core.thinned(replica, keep, held, time.time(), is_full=True)) != replica:
+        after, permit = core.thinned(replica, keep, held, time.time(), is_full=True)
+        if after != replica:
             self._tidied.discard(replica.job)
-            await self._write(after, core.giving_way(replica, after, held))
+            await self._write(after, permit)
             await self._tidy(after)
         return len(replica.points) - len(after.points)
 
