@@ -132,6 +132,8 @@ class BackupOperations(User):
             await self._do("POST /kvorum/nodes/{node}/qemu/{vmid}/restore", options, node=node)
         else:
             await self._do("POST /nodes/{node}/{type}", {"vmid": self._vmid, **options}, node=node)
+        if entry.get("earlier"):
+            self.outcomes.note_overwriting(self._vmid, state_name(entry))
         self._replace_disks(entry, are_kept=True)
         self.outcomes.expect_state(self._vmid, state_name(entry), "whole")
 

@@ -54,6 +54,14 @@ class Outcomes:
         former = [self._first_marks[each.mark] for each in self._disks(vmid) if each.key == key]
         self._first_marks[mark] = min(former, default=mark)
 
+    def note_overwriting(self, vmid: int, name: str) -> None:
+        """Note that another guest's state overwrites a guest. Its disks continue those with their keys."""
+        present = {each.key: self._first_marks[each.mark] for each in self._disks(vmid)}
+        same = {
+            self._first_marks[mark]: present[key] for key, mark in self._state(vmid, name) if key in present
+        }
+        self._first_marks = {mark: same.get(first, first) for mark, first in self._first_marks.items()}
+
     def note_cut(self, node: str) -> None:
         """Note what a node's guests have. That is what it must keep if they go on elsewhere."""
         there = (each for each in self._ledger.holdings if each.node == node)
