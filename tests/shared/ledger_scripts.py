@@ -122,6 +122,9 @@ FAULTS = {
     "a template's failover keeps the history": """
         create two=0; replicate rules=3; write; make-template; replicate; fail-over
     """,
+    "a failover takes the disks from before a rollback that has spared another": """
+        create; read-only; first: snapshot; write; replicate; roll-back state=first; fail-over
+    """,
     "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
 }
 """Each of these is the shortest way to a loss that Kvorum must prevent."""

@@ -25,7 +25,7 @@ import msgspec
 from kvorum.core import plain_text
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
-from kvorum.guests import disk_ids
+from kvorum.guests import disk_ids, replaced_disks
 from kvorum.guests import snapshot_tree as tree
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices.disk import TPM_BYTES
@@ -34,7 +34,7 @@ from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import ReplicaDisk, Verdict, local_disks
 from kvorum.interface import TaskLog
-from kvorum.keep import rules
+from kvorum.keep import going_back, rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration import history
@@ -308,23 +308,44 @@ def _earlier_disks(
     """Returns the keys under which a replica has another disk than the guest, and warns about them.
 
     If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
-    administrator chooses such a replica, so its disks are used.
+    administrator chooses such a replica, so its disks are used. That includes a replica from before a
+    rollback that has spared some disks, such as read-only ones.
 
     Also returns where the guest's history branches, if the copy is a replica of its present disks.
     """
     needs = contents.read_needs(store, config)
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
         return [], None
-    if not (held := contents.held(needs, point)):
-        log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
-        return [], None
-    keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
+    held = contents.held(needs, point)
+    outdated = needs.disks.keys() & copy.disks.keys() - held.keys()
+    keys = sorted(_other_disks(store, needs, point, outdated)) if held else []
     for key in keys:
         log.warn(
             f"{key}: the replica has an earlier disk, which the {config.type.noun} keeps as an unused disk"
         )
+    if not held or outdated - {*keys}:
+        log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
+        return keys, None
     lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
     return keys, Branch() if keys or lacks else Branch(point.state, point.at)
+
+
+def _other_disks(store: Store, needs: contents.Needs, point: contents.Announced, keys: set[str]) -> set[str]:
+    """Returns those of the ``keys`` whose ids differ for another reason than a rollback of the disk."""
+    known = {each.id for each in (needs.ids or {}).values()}
+    replaced = replaced_disks.since_replica(store, point.vmid, point.at, point.ids)
+    # An edit by hand records no replacement, so the volume's name counts too.
+    replaced |= {key for key in keys if key not in point.ids or point.disks.get(key) != needs.disks[key]}
+    return {
+        key
+        for key in keys
+        if going_back.is_another_disk(
+            point.ids.get(key, ""),
+            disk_ids.of(needs.ids, needs.disks[key]).id,
+            known=known,
+            is_replaced=key in replaced,
+        )
+    }
 
 
 def _state_left(
