@@ -26,7 +26,7 @@ REMEDIES: Mapping[Code, str] = {
     Code.BACKUP_FAILED: _PROTECT,
     Code.BACKUP_COPY_MISSING: _RUN_JOB,
     Code.BACKUP_LACKS: _PROTECT,
-    Code.BACKUP_BESIDE_DISK: "'pvesh set /cluster/backup/JOB --second-storage STORAGE'",
+    Code.BACKUP_BESIDE_DISK: "",
     Code.BACKUP_SECOND_AWAY: _WAKE,
     Code.BACKUP_SECOND_OFFLINE: "'pvenode problems' for the cause",
     Code.BACKUP_LEAVES_OUT: "",
@@ -46,7 +46,7 @@ REMEDIES: Mapping[Code, str] = {
     Code.HA_DEVICE_STAYS: "'pvesh create /cluster/mapping/usb --id NAME --map MAP', or the same for pci",
     Code.HA_NODE_OFFLINE: _WAKE,
 }
-"""The commands for each code that can be a gap. An empty text means that each disk has its own."""
+"""The commands for each code that can be a gap. An empty text means that each guest has its own."""
 _FLAGS = {Code.BACKUP_LEAVES_OUT: "backup", Code.REPLICA_LEAVES_OUT: "replicate"}
 
 
@@ -59,7 +59,9 @@ def remedies(rows: Sequence[Mapping[str, Any]]) -> list[str]:
     for finding in (*first["backup"], *tests, *first["replica"], *first["ha"]):
         if finding["level"] != "gap" or (text := REMEDIES.get(finding["code"])) is None:
             continue
-        if not text:
+        if finding["code"] == Code.BACKUP_BESIDE_DISK:
+            found += (_second_place(row) or _PROTECT.format_map(common) for row in rows)
+        elif not text:
             found += (command for row in rows for command in _for_disks(row, finding))
         elif text == _RUN_JOB and (len(rows) > 1 or "job" not in finding):  # they may have different jobs
             found.append(_PROTECT.format_map(common))
@@ -72,12 +74,32 @@ def remedies(rows: Sequence[Mapping[str, Any]]) -> list[str]:
     ]
 
 
+def _second_place(row: Mapping[str, Any]) -> str:
+    """Returns the command that gives a guest's job a second place, or "" if it has no job."""
+    job = next((each.get("job") for each in row["backup"] if each["code"] == Code.BACKUP_BESIDE_DISK), None)
+    # Only a local storage has a node, and only a cluster has findings about replicas.
+    has_other_node = "node" in row["backup"][0] and row["replica"]
+    place = "--second-node auto" if has_other_node else "--second-storage STORAGE"
+    return f"'pvesh set /cluster/backup/{job} {place}'" if job else ""
+
+
 def _for_disks(row: Mapping[str, Any], finding: Mapping[str, Any]) -> Iterator[str]:
     program, excluded = "pct" if row["type"] == "lxc" else "qm", row.get("excluded", {})
-    for key in (name.partition(" ")[0] for name in finding.get("names", ())):
+    for key in _keys(finding):
         if (flag := _FLAGS.get(finding["code"])) and key in excluded:
-            parts = (part for part in excluded[key].split(",") if not part.startswith(f"{flag}="))
-            setting = ",".join([*parts, f"{flag}=1"])
-            yield f"'{program} set {row['vmid']} --{key} {shlex.quote(setting)}'"
+            # Each command sets the whole disk, so the replica's must repeat the backup's, which comes first.
+            is_second = flag == "replicate" and any(
+                each["code"] == Code.BACKUP_LEAVES_OUT and key in _keys(each) for each in row["backup"]
+            )
+            flags = ("backup", flag) if is_second else (flag,)
+            parts = (part for part in excluded[key].split(",") if part.partition("=")[0] not in flags)
+            setting = ",".join([*parts, *(f"{each}=1" for each in flags)])
+            waits = (program, flag) == ("pct", "replicate")
+            restart = f", and 'pct reboot {row['vmid']}' if it runs" if waits else ""
+            yield f"'{program} set {row['vmid']} --{key} {shlex.quote(setting)}'{restart}"
         else:
             yield _NEW_VOLUME[program].format(vmid=row["vmid"], key=key)
+
+
+def _keys(finding: Mapping[str, Any]) -> list[str]:
+    return [name.partition(" ")[0] for name in finding.get("names", ())]

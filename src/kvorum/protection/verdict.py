@@ -395,7 +395,9 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
     apart = [place for place in places if place not in with_disks or place.node not in ("", facts.node)]
     if not apart:
         cause = None if places[0].storage in storages else "device"
-        yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=places[0].storage, cause=cause)
+        storage = places[0].storage
+        job = next((job.id for job in facts.jobs if job.runs_here and job.storage in ("", storage)), "")
+        yield Statement(Code.BACKUP_BESIDE_DISK, Level.GAP, storage=storage, cause=cause, job=job or None)
     elif storages - stock.shared and all(place.node == facts.node for place in apart):
         yield Statement(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
     # Any other local storage may be a USB disk.

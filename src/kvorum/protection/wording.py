@@ -95,12 +95,13 @@ def _label(row: dict[str, Any]) -> str:
 
 
 def paragraph(row: dict[str, Any]) -> str:
-    """Returns all findings about a guest."""
+    """Returns all findings about a guest, and the commands for its gaps."""
     lines = [f"{_label(row)} on {row['node']}: {row['level']}"]
     for key, title in _PARTS:
         findings = row.get(key, [])
         for number, finding in enumerate(findings if isinstance(findings, list) else [findings]):
             lines.append(f"  {'' if number else title:<8} {finding['level']:<8} {sentence(finding)}")
+    lines += [f"  Run {remedy}." for remedy in remedies([row])]
     return "\n".join(lines) + "\n"
 
 

@@ -60,6 +60,7 @@ from kvorum.storage import prune
 from kvorum.tasks.schedule import next_run
 
 _BACKUP = {"mode": "snapshot", "compress": "zstd", "notes-template": "{{guestname}}"}
+"""These outrank a node's vzdump.conf: the plan counts on compressed files, and announces no shutdown."""
 _ALONE = Obstacle(code="alone", message="this needs a second node")
 _TEMPLATE = Obstacle(code="template", message="a template never runs")
 
