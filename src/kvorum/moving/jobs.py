@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from kvorum.access.files import domains_cfg
 from kvorum.backup.jobs import JOB_TYPE, checks
+from kvorum.backup.jobs.openings import JOB
 from kvorum.core.entry_checks import words
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
@@ -17,6 +18,7 @@ from kvorum.ha.model import sid_of, vmid_of
 from kvorum.ha.settings import config as ha
 from kvorum.moving.plan import Move, Part, free_name, joined, renamed
 from kvorum.replication.records import config as replication
+from kvorum.store import openings
 from kvorum.tasks import scheduler
 
 FILES = (scheduler.FILE, checks.CRON_FILE, replication.FILE, ha.RESOURCES, ha.GROUPS, ha.RULES)
@@ -134,7 +136,9 @@ class _Jobs:
         if lists.get("vmid") == []:
             self._leave_out("backup jobs for none of the VMs that move in", job.id)
             return
-        self._merge(scheduler.FILE, scheduler.GUARDS.parse, "backup jobs", job, lists)
+        id = self._merge(scheduler.FILE, scheduler.GUARDS.parse, "backup jobs", job, lists)
+        if "compress" not in options and job.options["compress"] == "0":
+            openings.record(move.edit, JOB, id)
 
     def _with_guests(self, job: Section) -> tuple[Section, dict[str, list[str]]]:
         """Returns a backup job that names only arriving VMs, and its list of them."""

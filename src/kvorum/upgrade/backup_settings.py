@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 
 from kvorum.backup.guest_jobs import GUEST_JOBS, without
 from kvorum.backup.jobs import JOB_TYPE
+from kvorum.backup.jobs.openings import JOB
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.entry_checks import words
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.storage.config import FILE as STORAGES
-from kvorum.store import Edit, Store, rescue_marker, restore_marker
+from kvorum.store import Edit, Store, openings, rescue_marker, restore_marker
 from kvorum.store.cluster_files import change_sections
 from kvorum.tasks.scheduler import FILE as JOBS
 from kvorum.tasks.scheduler import GUARDS
@@ -28,6 +29,9 @@ def changes(store: Store) -> Iterator[Callable[[Edit], None]]:
 
 
 def _write(edit: Edit) -> None:
+    for job in GUARDS.parse(edit.text(JOBS)).sections:
+        if _stays_plain(edit.store, job):
+            openings.record(edit, JOB, job.id)
     for path, text in _changed(edit).items():
         edit.write(path, text)
 
@@ -41,7 +45,7 @@ def _changed(edit: Edit) -> dict[str, str]:
 
 
 def _job(store: Store, job: Section) -> Section:
-    if job.type == JOB_TYPE and "compress" not in job.options and _wrote_plain_files(store, job.id):
+    if _stays_plain(store, job):
         job = job.changed({"compress": "0"})
     # After a restore of the settings or a rescue, the guests of the free ids may still come back.
     if job.type in GUEST_JOBS and not (store.read(restore_marker.RECORD) or rescue_marker.pending(store)):
@@ -49,6 +53,10 @@ def _job(store: Store, job: Section) -> Section:
             if vmid.isdecimal() and str(int(vmid)) not in store.guests():
                 job = without(job, int(vmid), ("exclude",)) or job
     return job
+
+
+def _stays_plain(store: Store, job: Section) -> bool:
+    return job.type == JOB_TYPE and "compress" not in job.options and _wrote_plain_files(store, job.id)
 
 
 def _wrote_plain_files(store: Store, id: str) -> bool:

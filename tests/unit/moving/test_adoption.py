@@ -261,6 +261,15 @@ async def test_a_job_names_the_guests_that_it_loses_and_keeps_its_comment() -> N
     assert [job["comment"] for job in new.entries("jobs.cfg").values()] == ["Nächtlich: alle", "50%ab or 5%"]
 
 
+async def test_a_job_that_moves_in_without_checksums_is_listed_under_its_new_name() -> None:
+    new = Cluster("n1")
+    await new.write({"jobs.cfg": "vzdump: old\n\tschedule 03:00\n\tall 1\n"})
+    jobs = "vzdump: old\n\tschedule 04:00\n\tvmid 100\n\nvzdump: chosen\n\tvmid 100\n\tcompress 0\n"
+    await new.start(STORE | {"jobs.cfg": jobs})
+    await new.confirm()
+    assert [id for id in new.text("openings").split() if id.startswith("job:")] == ["job:old-moved"]
+
+
 async def test_a_cluster_moves_node_by_node() -> None:
     new = Cluster("n1", "n2")
     await new.start()

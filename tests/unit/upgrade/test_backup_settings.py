@@ -8,8 +8,9 @@ from memory_store import MemoryStore
 from kvorum.backup.jobs import overdue
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.backup.vzdump.defaults import DefaultsFile
+from kvorum.problems import openings
 from kvorum.storage import StorageConfig
-from kvorum.store import Store, edit_files, restore_marker
+from kvorum.store import Edit, Store, edit_files, restore_marker
 from kvorum.tasks.scheduler import GUARDS
 from kvorum.upgrade import backup_settings, joined_volumes
 
@@ -53,6 +54,22 @@ async def test_jobs_keep_their_format_and_their_backups_and_exclude_no_free_id(s
     assert await migrated(store) == [ran, {"all": "1"}, {"all": "1"}]
     entry = StorageConfig.parse(store.read("storage.cfg").text).get("a1")
     assert entry.options == {"path": "/x"} and not entry.notice
+
+
+async def test_a_job_without_checksums_is_listed_as_open_until_it_is_closed(store: Store) -> None:
+    await store.write("jobs.cfg", f"{JOBS}\nvzdump: chosen\n\tall 1\n\tcompress 0\n")
+    await migrated(store)
+    assert openings.listed(Edit(store)) == {"job:ran": "job ran (compress 0)"}
+    await edit_files(store, lambda edit: openings.close(edit, "job:ran"), who="root@pam")
+    ran, *_, chosen = await migrated(store)  # as at the daemon's next start
+    assert (ran["compress"], chosen["compress"]) == ("zstd", "0") and not openings.listed(Edit(store))
+
+
+async def test_a_job_that_writes_no_files_is_not_listed(store: Store) -> None:
+    await store.write("storage.cfg", "restic: r1\n\trepository /r\n\tcontent backup\n")
+    await store.write("jobs.cfg", "vzdump: ran\n\tall 1\n\tstorage r1\n")
+    await migrated(store)
+    assert not openings.listed(Edit(store))
 
 
 async def test_a_job_keeps_its_nodes_compression_and_the_guests_that_may_return(

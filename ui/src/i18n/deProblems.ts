@@ -27,7 +27,7 @@ export const deProblems: Shape<typeof enProblems> = {
     closeOpenings: {
       name: "Alle schließen",
       title: "Diese Einstellungen schließen?",
-      text: "Die Firewall filtert dann die genannten Karten und Knoten nach ihren Regeln, und genannte Realms prüfen das Zertifikat ihres Servers. Was Sie von dieser Seite aussperren oder ein Netz trennen würde, bleibt offen.",
+      text: "Die Firewall filtert dann die genannten Karten und Knoten nach ihren Regeln, genannte Realms prüfen das Zertifikat ihres Servers, und genannte Jobs schreiben komprimierte Dateien mit Prüfsummen. Was Sie von dieser Seite aussperren oder ein Netz trennen würde, bleibt offen.",
     },
     bridgeAsk: (node) => `Bridge auf ${node} erstellen?`,
     bridgeText:

@@ -27,7 +27,7 @@ export const enProblems = {
     closeOpenings: {
       name: "Close all",
       title: "Close these settings?",
-      text: "The firewall then filters the listed cards and nodes by their rules, and listed realms check their server's certificate. What would lock you out of this page or cut a network stays open.",
+      text: "The firewall then filters the listed cards and nodes by their rules, listed realms check their server's certificate, and listed jobs write compressed files, which have checksums. What would lock you out of this page or cut a network stays open.",
     },
     bridgeAsk: (node: string) => `Create a bridge on ${node}?`,
     bridgeText:
