@@ -14,11 +14,13 @@ from kvorum.backup.methods import jobs
 from kvorum.backup.methods.jobs import CreateParameters, JobId, UpdateParameters
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
+from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.paths import Paths
 from kvorum.guests.registry import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.server.cluster_files import add_file_checks
 from kvorum.storage import Storages
+from kvorum.store import Member, Membership
 
 
 def context(user: str = "root@pam") -> Context:
@@ -135,6 +137,29 @@ async def test_a_new_job_gets_defaults_that_no_client_reads_as_its_own() -> None
     await jobs.update(ctx, UpdateParameters.model_validate({"id": "new", "repeat-missed": 1}))
     row = await jobs.backup_job(ctx, JobId(id="new"))
     assert (row["repeat-missed"], row["kvorum-defaults"]) == (True, {"notes-template": "{{guestname}}"})
+
+
+async def test_a_new_job_gets_checksums_on_a_node_with_the_previous_release_too() -> None:
+    ctx = context()
+    members = (Member("n1", 1, "192.0.2.1", True), Member("n2", 2, "192.0.2.2", False))
+    ctx.store.set_membership(Membership("test", members, True, 1))
+    await ctx.store.write(version_file_path("n2"), render_version_file(Advertised("0.6.0")))
+    await jobs.create(ctx, CreateParameters.model_validate({"id": "a", "schedule": "21:00", "all": 1}))
+    assert backup_jobs(ctx.store)["a"].options["compress"] == "zstd"
+    assert "compress" not in await jobs.backup_job(ctx, JobId(id="a"))
+
+
+@pytest.mark.parametrize("storage", ["typo", "disks"])
+async def test_a_job_needs_a_storage_that_takes_backups(storage: str) -> None:
+    ctx, job = context(), {"id": "a", "schedule": "21:00", "all": 1}
+    await ctx.store.write("storage.cfg", "dir: disks\n\tpath /disks\n\tcontent images\n")
+    with pytest.raises(ParameterError, match=storage):
+        await jobs.create(ctx, CreateParameters.model_validate(job | {"storage": storage}))
+    await jobs.create(ctx, CreateParameters.model_validate(job))
+    with pytest.raises(ParameterError, match=storage):
+        await jobs.update(ctx, UpdateParameters.model_validate(job | {"storage": storage}))
+    await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tall 1\n\tstorage {storage}\n")
+    await jobs.update(ctx, UpdateParameters.model_validate(job | {"storage": storage, "enabled": 0}))
 
 
 @pytest.mark.parametrize(("given", "expected"), [

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from kvorum.backup.vzdump.options import AUTO
 from kvorum.storage import StorageEntry
 
-KNOWN_TO_CLIENTS = ("notes-template", "repeat-missed")
+KNOWN_TO_CLIENTS = ("compress", "notes-template", "repeat-missed")
 """Terraform would plan to remove these if it read them back, so the API reports them apart."""
 
 
@@ -19,9 +19,12 @@ def defaults(
     of_node: Mapping[str, object],
     storages: Collection[StorageEntry],
     nodes: Collection[str],
+    has_old_node: bool,
 ) -> dict[str, str]:
     """Returns the settings to add to the ``given`` ones. ``of_node`` has the options of vzdump.conf."""
     chosen = {"repeat-missed": "1"}
+    if has_old_node and of_node.get("compress") == "zstd":  # that node would write files without checksums
+        chosen["compress"] = "zstd"
     if "notes-template" not in of_node:
         chosen["notes-template"] = "{{guestname}}"
     if "dumpdir" not in given and ("storage" in given or "dumpdir" not in of_node):

@@ -32,6 +32,7 @@ from kvorum.interface.result_schema import Marked
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.file_checks import FileChecks
+from kvorum.store.node_versions import has_older_node
 from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, GUARDS, upcoming_run
 
@@ -152,7 +153,7 @@ JobRow = Annotated[
 ]
 """A job's settings, and the time of its next run.
 
-``kvorum-defaults`` has the values of 'notes-template' and 'repeat-missed' that the job has got by default.
+``kvorum-defaults`` has the job's 'compress', 'notes-template' and 'repeat-missed', if nobody has chosen them.
 """
 
 
@@ -190,8 +191,9 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     _check_settings(ctx, settings)
     if "schedule" not in settings:
         raise ParameterError({"schedule": "is missing; set when the job runs, such as 'sat 02:00'"})
+    _check_storage(ctx, settings.get("storage"))
     storages, nodes = ctx.service(Storages).config().entries, ctx.store.membership.nodes
-    added = new_job.defaults(settings, await _defaults(ctx), storages, nodes)
+    added = new_job.defaults(settings, await _defaults(ctx), storages, nodes, has_older_node(ctx.store))
     if p.second_copy is False:
         added.pop("second-node", None)
     settings |= added
@@ -219,6 +221,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     for name in ("delete", "digest"):
         settings.pop(name, None)
     _check_settings(ctx, settings)
+    if settings.get("storage") != job_named(ctx, p.id).options.get("storage"):
+        _check_storage(ctx, settings.get("storage"))
     if _PLACES & {*settings, *p.delete}:
         kept = {key: value for key, value in job_named(ctx, p.id).options.items() if key not in p.delete}
         await _check_second_place(ctx, kept | settings)
@@ -367,6 +371,14 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
     if settings.get("settings") == "1" and "dumpdir" in settings:
         raise ParameterError({"settings": "needs 'storage'; it can't be used with 'dumpdir'"})
+
+
+def _check_storage(ctx: Context, name: str | None) -> None:
+    """A storage that is disabled or does not answer passes, because it may be ready at the job's time."""
+    entries = ctx.service(Storages).config().entries
+    if name and not any(each.id == name and "backup" in each.content for each in entries):
+        message = f"there is no storage '{name}' for backups; add it, or give it the content 'backup'"
+        raise ParameterError({"storage": message})
 
 
 async def _check_second_place(ctx: Context, settings: Mapping[str, str]) -> None:
