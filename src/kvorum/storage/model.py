@@ -278,7 +278,7 @@ DISCARD = Setting(
 APPEND_ONLY = "append-only"
 """The option of a storage whose server refuses to delete."""
 RESTRICT_DELETION = Setting("restrict-deletion", bool)
-"""Is only accepted, because every storage keeps its users from deleting the backups of others."""
+"""Holds on every storage. Requests and storage.cfg may still name it, and nodes with 0.6 obey the line."""
 MAX_PROTECTED_BACKUPS = Setting("max-protected-backups", int)
 """Limits the protected backups of each guest (``pin_limit``)."""
 

@@ -2,20 +2,38 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from kvorum.core.errors import KvorumError
+from kvorum.storage import pins
 from kvorum.storage.model import MAX_PROTECTED_BACKUPS
 from kvorum.storage.storages import Storages
 
 
-async def refusal(storages: Storages, storage: str, vmid: int, volid: str = "") -> str:
-    """Returns why a guest's backup can't be protected, or "". A new one has no ``volid`` yet.
+async def refusal(
+    storages: Storages, first: str, vmid: int, volid: str = "", further: Collection[str] = ()
+) -> str:
+    """Returns why a guest's backup on ``first`` can't be protected, or "". Raises ``StorageError``.
 
-    Raises ``StorageError``.
+    A pin reaches all copies of its backup, so each storage with a copy counts, if this node can list it.
+    A new backup has no ``volid`` yet, and gets its copies on ``further``.
     """
-    key = MAX_PROTECTED_BACKUPS.key
-    if not (limit := storages.config().get(storage).options.get(key, "")).isdecimal():  # -1 is no limit
-        return ""
-    backups = await storages.content(storage, vmid, ("backup",))
-    pinned = {each.volid for each in backups if each.protected and not each.earlier}
-    if volid in pinned or len(pinned) < int(limit):
-        return ""
-    return f"storage '{storage}' has '{key} {limit}' for each guest; unprotect another backup, or raise that"
+    key, own = MAX_PROTECTED_BACKUPS.key, pins.key_of(volid)
+    for entry in storages.config().entries:
+        limit, is_named = entry.options.get(key, ""), entry.id in (first, *further)
+        if not (limit.isdecimal() and (is_named or own)):  # -1 is no limit
+            continue
+        try:
+            backups = await storages.content(entry.id, vmid, ("backup",))
+        except KvorumError:
+            if entry.id == first:
+                raise
+            continue
+        pinned = {
+            pins.key_of(each.volid) or each.volid for each in backups if each.protected and not each.earlier
+        }
+        has_copy = is_named or any(pins.key_of(each.volid) == own for each in backups)
+        if has_copy and own not in pinned and len(pinned) >= int(limit):
+            cause = f"storage '{entry.id}' has '{key} {limit}' for each guest"
+            return f"{cause}; unprotect another backup, or raise that"
+    return ""

@@ -81,6 +81,23 @@ async def test_a_storage_limits_a_guests_pins(nodes: ThreeNodes) -> None:
         await nodes.call("PUT", second, {"protected": 1})
 
 
+async def test_a_further_place_limits_the_pins_that_would_reach_it(nodes: ThreeNodes) -> None:
+    await nodes.call("PUT", "/storage/shared", {"max-protected-backups": 1})
+    await back_up(nodes, protected=1, **{"second-storage": "shared"})
+    task = await back_up(nodes, protected=1, **{"second-storage": "shared"})
+    assert "the new backup is not protected: storage 'shared'" in task.log
+    with pytest.raises(KvorumError, match="storage 'shared' has 'max-protected-backups 1'"):
+        await nodes.call("PUT", contents(nodes)[-1], {"protected": 1})
+    await back_up(nodes, remove=0)
+    await nodes.call("PUT", contents(nodes)[-1], {"protected": 1})  # that storage has no copy of it
+
+
+async def test_no_storage_lets_its_users_delete_the_backups_of_others(three_nodes: ThreeNodes) -> None:
+    await three_nodes.call("PUT", "/storage/local", {"restrict-deletion": 1})
+    with pytest.raises(KvorumError, match=r"Datastore\.Allocate"):
+        await three_nodes.call("PUT", "/storage/local", {"restrict-deletion": 0})
+
+
 async def test_a_guest_of_another_node_fails_the_run_but_not_its_verdict(nodes: ThreeNodes) -> None:
     await nodes.create(101, "n2")
     task = await nodes.wait(

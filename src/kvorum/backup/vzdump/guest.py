@@ -218,8 +218,10 @@ class GuestBackups:
         return listed
 
     async def within_pin_limit(self, vmid: int, options: BackupOptions, log: InfoLog) -> BackupOptions:
-        """Returns the options without ``protected`` at the storage's limit. Raises ``KvorumError``."""
-        if options.protected and (reason := await pin_limit.refusal(self._storages, options.storage, vmid)):
+        """Returns the options without ``protected`` at a storage's limit. Raises ``KvorumError``."""
+        if options.protected and (
+            reason := await pin_limit.refusal(self._storages, options.storage, vmid, further=options.storages)
+        ):
             log.warn(f"the new backup is not protected: {reason}")
             return replace(options, protected=False)
         return options

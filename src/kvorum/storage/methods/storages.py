@@ -65,6 +65,7 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
+from kvorum.storage.model import RESTRICT_DELETION
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password, replace_passwords
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
@@ -177,6 +178,9 @@ class StorageSettings(Parameters):
         removed.
         """
         given = {**self.model_dump(exclude_none=True, by_alias=True), **(self.model_extra or {})}
+        if (value := _text(given.get(RESTRICT_DELETION.key, ""))) and not is_on(value):
+            message = "can't be switched off; give Datastore.Allocate to those who may delete all backups"
+            raise ParameterError({RESTRICT_DELETION.key: message})
         values = prune.without_maxfiles(given)
         return {
             key: _text(value) for key, value in values.items() if key not in exclude | {"storage", *SECRETS}
