@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from typing import Any
 
@@ -64,6 +65,11 @@ def settings(nodes: ThreeNodes, vmid: int) -> Any:
     return parse_config(vmid, file.text, file.path).settings
 
 
+def addresses(settings: Any) -> set[str]:
+    """Returns a guest's MAC addresses and UUIDs."""
+    return set(re.findall(r"(?:[0-9A-F]{2}:){5}[0-9A-F]{2}|[0-9a-f-]{36}", " ".join(settings.values())))
+
+
 def assert_has_data(nodes: ThreeNodes, offset: int) -> None:
     assert nodes.read(VM + offset) == 7
     for vmid in (CONTAINER, APPLICATION):
@@ -101,15 +107,17 @@ async def test_guests_from_the_shortest_commands_survive_their_node_and_come_bac
     (job,) = await nodes.call("GET", "/cluster/backup")
     backups = {row["vmid"]: row["volid"] for row in await shell(nodes, "n1", f"pvesm list {job['storage']}")}
     await shell(nodes, "n1", f"qmrestore {backups[VM]} {VM + 100}")
+    await shell(nodes, "n1", f"qm start {VM + 100}")
     for vmid in (CONTAINER, APPLICATION):
         await shell(nodes, "n1", f"pct restore {vmid + 100} {backups[vmid]}")
         await shell(nodes, "n1", f"pct start {vmid + 100}")
+    assert all(nodes.runs_on(vmid) == nodes.runs_on(vmid + 100) == "n1" for vmid in GUESTS)
     assert_has_data(nodes, 100)
     assert_has_data(nodes, 0)
     for vmid in GUESTS:
         original, copy = settings(nodes, vmid), settings(nodes, vmid + 100)
         assert original["onboot"] == "1" != copy.get("onboot")
-        assert all(copy[key] != original[key] for key in ("net0", "smbios1") if key in original)
+        assert addresses(original) and not addresses(original) & addresses(copy)
 
     await shell(nodes, "n1", "pveum user add audit@pve")
     await shell(nodes, "n1", "pveum acl modify / --users audit@pve --roles PVEAuditor")
@@ -117,3 +125,6 @@ async def test_guests_from_the_shortest_commands_survive_their_node_and_come_bac
         assert SECRET in json.dumps(await shell(nodes, "n1", f"pct config {vmid}"))
         for command in (f"pct config {vmid}", f"pct pending {vmid}", f"pvecm protection {vmid}"):
             assert SECRET not in json.dumps(await shell(nodes, "n1", command, "audit@pve"))
+    for task in await nodes.call("GET", "/nodes/n1/tasks", {"limit": 500}, user="audit@pve"):
+        log = await nodes.call("GET", f"/nodes/n1/tasks/{task['upid']}/log", {"limit": 500}, user="audit@pve")
+        assert SECRET not in json.dumps(log)
