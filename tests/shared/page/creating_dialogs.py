@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 VM, NOTIFY = "/nodes/n1/qemu/100", "/cluster/notifications"
+CONTAINER, OVA = "/nodes/n1/lxc/200", "local:import/shop.ova"
 ISO, TEMPLATE = "local:iso/setup.iso", "local:vztmpl/debian-13-standard_13.1-1_amd64.tar.zst"
 IMAGE, BACKUP = "local:vztmpl/app_1.tar", "local:backup/vzdump-qemu-900-2026_03_13-21_00_04.vma.zst"
 READ_BACK = "Terraform reads it back, and would plan to remove a value that it has not sent"
@@ -13,6 +14,7 @@ AS_BEFORE = "programs rely on Proxmox VE's default, and the page shows its propo
 DELETES = "the API deletes no backup unless it is asked to, and the page shows its rules"
 FROM_SERVER = "the page shows what the server proposes for the image and the node, for the user to edit"
 HARDWARE = "the API adds no hardware that the caller has not named, and the page shows its proposal"
+OPTIONS = "Terraform compares each option of a device, so the server adds none"
 
 
 @dataclass(frozen=True)
@@ -29,11 +31,45 @@ class Dialog:
     typed: Mapping[str, str | bool] = field(default_factory=dict)
     """The user's input, by the id of the field."""
     differs: Mapping[str, str] = field(default_factory=dict)
-    """The parameters in which the page must differ from the API, each with the reason."""
+    """The parameters in which the page must differ from the API, each with the reason.
+
+    ``KEY.OPTION`` is one option of a device that both requests have.
+    """
+    answers: Mapping[str, object] = field(default_factory=dict)
+    """The test's own answers, by path, for what its cluster lacks."""
 
 
 def _of(*keys: str) -> dict[str, str]:
     return dict.fromkeys(keys, READ_BACK)
+
+
+def _special(item: str, setting: str, *options: str) -> Dialog:
+    """A VM's special device, with the options that the page proposes."""
+    return Dialog(
+        "hardware/MakeDialog: setDevices",
+        "guest/100/hardware",
+        ["Hardware > Add", item],
+        f"{VM}/config {setting}",
+        {"storage-images": "local"} if "local:" in setting else {},
+        _options(setting.partition("=")[0], *options),
+    )
+
+
+def _options(key: str, *names: str) -> dict[str, str]:
+    return {f"{key}.{name}": OPTIONS for name in names}
+
+
+def _on_disk(item: str, call: str, typed: Mapping[str, str | bool]) -> Dialog:
+    disk = {"devpath": "/dev/sdb", "size": 1 << 30, "gpt": 0, "mounted": 0, "osdid": -1, "osdid-list": []}
+    return Dialog(
+        "disks/DisksTab: makeOnDisks",
+        "node/n1/disks",
+        ["Disks > Create", item],
+        f"/nodes/n1/disks/{call} name=tank",
+        {"field-name": "tank", **typed},
+        {"add_storage": AS_BEFORE},
+        {"/nodes/n1/disks/list": [disk]},
+    )
 
 
 _NEW_VM = _of("agent", "cores", "memory", "onboot", "ostype", "scsihw", "sockets") | dict.fromkeys(
@@ -127,7 +163,8 @@ DIALOGS = {
         "guest/100/summary",
         ["Create container"],
         f"/nodes/n1/lxc vmid=102 ostemplate={TEMPLATE}",
-        differs=_of("cores", "memory", "onboot", "features") | {"rootfs": HARDWARE, "start": AS_BEFORE},
+        differs=_of("cores", "memory", "onboot", "features")
+        | {"net0": HARDWARE, "rootfs": HARDWARE, "start": AS_BEFORE},
     ),
     "application": Dialog(
         "container/ApplicationDialog: launchApplication",
@@ -148,8 +185,8 @@ DIALOGS = {
         "hardware/DeviceDialog: setDevices",
         "guest/100/hardware",
         ["Hardware > Add", "Disk"],
-        f"{VM}/config",
-        differs={"scsi1": "Terraform compares each option of a disk, so the server adds none"},
+        f"{VM}/config scsi1=local:32",
+        differs=_options("scsi1", "format", "discard", "iothread", "ssd"),
     ),
     "network card": Dialog(
         "hardware/DeviceDialog: setDevices",
@@ -157,10 +194,73 @@ DIALOGS = {
         ["Hardware > Add", "Network card"],
         f"{VM}/config net0=virtio",
     ),
+    "CD drive": Dialog(
+        "hardware/DeviceDialog: setDevices",
+        "guest/100/hardware",
+        ["Hardware > Add", "CD drive"],
+        f"{VM}/config ide2=none,media=cdrom",
+    ),
+    "cloud-init drive": _special("Cloud-init drive", "ide0=local:cloudinit"),
+    "EFI disk": _special("EFI disk", "efidisk0=local:1", "efitype", "format"),
+    "TPM": _special("TPM", "tpmstate0=local:1", "version"),
+    "random numbers": _special("Random numbers", "rng0=source=/dev/urandom"),
+    "mount point": Dialog(
+        "container/DeviceForm: setOptions",
+        "guest/200/hardware",
+        ["Resources > Add", "Mount point"],
+        f"{CONTAINER}/config mp0=local:8,mp=/data",
+        {"field-mp": "/data"},
+        _options("mp0", "format"),
+    ),
+    "bind mount": Dialog(
+        "container/DeviceForm: setOptions",
+        "guest/200/hardware",
+        ["Resources > Add", "Directory of the node"],
+        f"{CONTAINER}/config mp0=/srv,mp=/data",
+        {"field-volume": "/srv", "field-mp": "/data"},
+    ),
+    "container's card": Dialog(
+        "container/DeviceForm: setOptions",
+        "guest/200/network",
+        ["Network > Add"],
+        f"{CONTAINER}/config net0=name=eth0,bridge=inner",
+        {"field-bridge": "inner"},
+        _options("net0", "ip"),
+    ),
+    "clone of a replica": Dialog(
+        "replication/CopyDialogs: cloneCopy",
+        "guest/101/timeline",
+        ["/^Actions for Replica", "Open as a clone"],
+        "/kvorum/copies/101/clone newid=102 node=n2",
+        differs={"copy": "the user has picked its row", "start": AS_BEFORE},
+    ),
+    "appliance": Dialog(
+        "storage/ImportDialog: createGuest",
+        "storage/n1/local",
+        ["Import shop.ova"],
+        "/nodes/n1/qemu vmid=102",
+        differs=dict.fromkeys(("boot", "cores", "memory", "name", "net0", "sata0"), FROM_SERVER),
+    ),
+    "directory on a disk": _on_disk("Directory", "directory device=/dev/sdb", {"field-device": "/dev/sdb"}),
+    "ZFS pool": _on_disk("ZFS pool", "zfs devices=/dev/sdb raidlevel=single", {"Label /dev/sdb": True}),
+    "port forward": Dialog(
+        "networks/dialogs: addForward",
+        "datacenter/networks",
+        ["Forward a port"],
+        "/kvorum/cluster/forwards port=8080 vmid=101",
+        {"field-port": "8080"},
+    ),
+    "permission": Dialog(
+        "access/PermissionsTab: grant",
+        "datacenter/permissions",
+        ["Permissions > Add"],
+        "/access/acl path=/ users=root@pam roles=PVEAuditor",
+        {"field-who": "root@pam", "field-place": "/", "field-roles": "PVEAuditor"},
+    ),
     "HA resource": Dialog(
         "ha/dialogs: addResource",
         "datacenter/ha",
-        ["VMs under HA > Add"],
+        ["Guests under HA > Add"],
         "/cluster/ha/resources sid=vm:100",
     ),
     "HA rule": Dialog(

@@ -7,6 +7,8 @@ import time
 from aiohttp import web
 from fake_world import GIB, WORLD, Json, data
 
+from kvorum.backup.vzdump.defaults import BUILT_IN
+
 
 async def make(request: web.Request) -> web.Response:
     world, form = request.app[WORLD], await request.post()
@@ -17,6 +19,10 @@ async def make(request: web.Request) -> web.Response:
     lines = ["INFO: Backup job finished successfully"]
     node = request.match_info["node"]
     return data(world.begin(node, "vzdump", vmid, lines, lambda: world.volumes.append(row)))
+
+
+async def defaults(request: web.Request) -> web.Response:
+    return data({**BUILT_IN, "storage": request.query["storage"]})
 
 
 async def test(request: web.Request) -> web.Response:

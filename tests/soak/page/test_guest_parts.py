@@ -21,7 +21,7 @@ def pick(page: Page, label: str, value: str) -> None:
     [
         ("EFI disk", "efidisk0", "shared:1,efitype=4m,format=qcow2"),
         ("TPM", "tpmstate0", "shared:1,version=v2.0"),
-        ("Random numbers", "rng0", "source=/dev/urandom,max_bytes=1024,period=1000"),
+        ("Random numbers", "rng0", "source=/dev/urandom"),
         ("Cloud-init drive", "ide0", "shared:cloudinit"),
     ],
 )

@@ -8,22 +8,26 @@ from __future__ import annotations
 import re
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 import served_cluster
-from creating_dialogs import BACKUP, DIALOGS, IMAGE, ISO, TEMPLATE, Dialog
+from creating_dialogs import BACKUP, DIALOGS, IMAGE, ISO, OVA, TEMPLATE, Dialog
 from page_steps import go_to
 from plain_containers import image
 from playwright.sync_api import Browser, Page, Request, Route, expect
+from sample_appliance import write_ova
 from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes
 
 pytestmark = pytest.mark.timeout(400)
 CAUGHT: list[Request] = []
-_CHECKS = ("digest", "kvorum-guard", "kvorum-revert-failed", "check-connection")
+ANSWERS: dict[str, object] = {}
+_CHECKS = ("digest", "kvorum-guard", "kvorum-revert-failed", "check-connection", "serial", "serials")
 """These parameters can refuse a request, but don't change what it creates."""
+_DEVICE = re.compile(r"[a-z]+\d+")
 _ONLY_ASKS = re.compile("/access/ticket$|/ha/preview-")
 
 
@@ -35,7 +39,12 @@ async def furnish(nodes: ThreeNodes) -> None:
         file.write_bytes(bytes(1 << 16))
     Path(image(nodes, 1)).rename(nodes["n1"].paths.state / "vz/template/cache" / IMAGE.rpartition("/")[2])
     await nodes.create(100, scsi0="local:0.001,format=qcow2")
-    await nodes.create(101)
+    (ova := nodes["n1"].paths.state / "vz/import" / OVA.rpartition("/")[2]).parent.mkdir(exist_ok=True)
+    write_ova(ova)
+    await nodes.call("POST", "/kvorum/cluster/networks", {"name": "inner"})
+    await nodes.create(101, scsi0="local:0.001", net0="virtio,bridge=inner")
+    await nodes.replicate(101, "n2")
+    await nodes.store.write("nodes/n1/lxc/200.conf", "rootfs: local:200/vm-200-disk-0.raw,size=1G\n")
     await nodes.call("POST", "/cluster/ha/resources", {"sid": "vm:101", "state": "stopped"})
     await nodes.call("POST", "/cluster/backup", {"vmid": 101, "schedule": "2099-1-1"})
     await nodes.store.write(
@@ -43,8 +52,14 @@ async def furnish(nodes: ThreeNodes) -> None:
     )
 
 
+def path_of(request: Request) -> str:
+    return unquote(urlsplit(request.url).path).removeprefix("/api2/json")
+
+
 def catch(route: Route) -> None:
-    if route.request.method == "GET" or _ONLY_ASKS.search(route.request.url):
+    if (path := path_of(route.request)) in ANSWERS:
+        route.fulfill(json={"data": ANSWERS[path]})
+    elif route.request.method == "GET" or _ONLY_ASKS.search(route.request.url):
         route.fallback()
     else:
         CAUGHT.append(route.request)
@@ -72,6 +87,8 @@ def request_of(page: Page, dialog: Dialog) -> tuple[str, dict[str, str]]:
     if page.get_by_role("dialog").count():  # left by a test that failed
         page.reload()
     CAUGHT.clear()
+    ANSWERS.clear()
+    ANSWERS.update(dialog.answers)
     go_to(page, f"#/{dialog.view}")
     for region, _, name in (click.rpartition(" > ") for click in dialog.clicks):
         scope = page.get_by_role("region", name=region, exact=True) if region else page
@@ -99,7 +116,7 @@ def request_of(page: Page, dialog: Dialog) -> tuple[str, dict[str, str]]:
     form.get_by_role("button", name=re.compile("^(Cancel|Close)$")).first.click()
     (request,) = CAUGHT
     sent = {key: value for key, value in parse_qsl(request.post_data or "") if key not in _CHECKS}
-    return unquote(urlsplit(request.url).path).removeprefix("/api2/json"), sent
+    return path_of(request), sent
 
 
 @pytest.mark.parametrize("name", DIALOGS)
@@ -109,5 +126,17 @@ def test_a_dialog_sends_only_what_the_user_has_chosen(window: Page, name: str) -
     shortest = dict(word.split("=", 1) for word in words)
     sent_to, sent = request_of(window, dialog)
     assert sent_to == path
+    for key in filter(_DEVICE.fullmatch, sent.keys() & shortest.keys()):
+        for side in (sent, shortest):
+            side |= {f"{key}.{part.partition('=')[0]}": part for part in side.pop(key).split(",")}
     others = {key: sent.get(key) for key in {*sent, *shortest} if sent.get(key) != shortest.get(key)}
     assert others.keys() <= dialog.differs.keys(), str(others)
+
+
+@pytest.mark.parametrize("name", ["backup", "backup job"])
+def test_a_chosen_mode_outranks_the_nodes_default(window: Page, name: str) -> None:
+    """Otherwise a guest would be shut down for a backup that the dialog has called a snapshot."""
+    dialog = replace(DIALOGS[name], typed={"mode": "snapshot"})
+    window.reload()
+    answers = {"/nodes/n1/vzdump/defaults": {"mode": "stop"}}
+    assert request_of(window, replace(dialog, answers=answers))[1]["mode"] == "snapshot"

@@ -9,20 +9,29 @@ from pathlib import Path
 from creating_dialogs import DIALOGS
 
 SOURCES = Path(__file__).parents[3] / "ui/src"
-CREATES = re.compile(r"(add|create|make|launch|clone|register|take|protect|import)[A-Z]\w*|savePreset|backUp")
+CREATES = re.compile(
+    r"(add|create|make|launch|clone|register|take|protect|import)[A-Z]\w*"
+    r"|savePreset|backUp|grant|setDevices|setOptions"  # the last two add devices
+)
 NOT_COMPARED = {
     "It creates nothing on the server.": ["errors/Warnings: addWarnings"],
+    "It changes only what exists.": [
+        "cloudinit/CloudInitTab: setOptions", "errors/ErrorActions: setOptions", "guest/LocalCds: setOptions",
+        "hardware/DeviceTable: setOptions", "hardware/DeviceDialog: setOptions",
+        "options/OptionsTab: setOptions",
+    ],
     "It proposes no setting: it sends what the user has typed or picked, or what exists already.": [
+        "access/AllTokensTab: grant",
         "account/FactorsTab: addGenerator", "account/FactorsTab: addSecurityKey",
         "account/FactorsTab: makeRecoveryKeys", "datacenter/serverSteps: createBridge",
         "guest/MoreDialogs: makeTemplate", "ha/Rescued: addJobLike", "ha/dialogs: addRule",
         "notifications/NotificationsTab: addMatcher", "problems/RemedyButton: createBridge",
     ],
-    "It needs what the test's cluster lacks: Corosync, disks, a network, a replica, or an outside server.": [
+    "It needs what the test's cluster lacks: Corosync, a node's hardware, or an outside server.": [
         "certificates/Accounts: registerAccount", "cluster/CreateDialog: createCluster",
         "cluster/InformationDialog: makeToken", "datacenter/serverSteps: makeFirstStorage",
-        "disks/DisksTab: makeOnDisks", "networks/dialogs: addForward", "replication/CopyDialogs: cloneCopy",
-        "storage/ImportDialog: createGuest", "vmware/ImportWizard: importVm",
+        "hardware/HostDeviceDialog: setOptions", "hardware/UsbDialog: setOptions",
+        "vmware/ImportWizard: importVm",
     ],
 }  # fmt: skip
 

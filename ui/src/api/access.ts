@@ -50,6 +50,12 @@ export const changeToken = (user: string, id: string, values: Parameters) =>
 export const deleteToken = (user: string, id: string) => callAndRefresh("DELETE", tokenPath(user, id));
 
 const changeAcl = ({ path, type, ugid, roleid, propagate }: Grant, more: Parameters) =>
-  callAndRefresh("PUT", "/access/acl", { path, [`${type}s`]: ugid, roles: roleid, propagate, ...more });
+  callAndRefresh("PUT", "/access/acl", {
+    path,
+    [`${type}s`]: ugid,
+    roles: roleid,
+    propagate: propagate ? undefined : 0,
+    ...more,
+  });
 export const grant = (entry: Grant) => changeAcl(entry, {});
 export const revoke = (entry: Grant) => changeAcl(entry, { delete: 1 });

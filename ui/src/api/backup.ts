@@ -60,6 +60,16 @@ async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow
   return rows.map((row) => ({ ...row, node }));
 }
 
+/** Returns the mode and the compression of a backup that names neither. A node's vzdump.conf can change them. */
+export function useBackupDefaults(node: string | undefined, storage: string) {
+  const { data } = useQuery({
+    queryKey: ["backupDefaults", node, storage],
+    queryFn: () => call("GET", `${nodePath(node ?? "")}/vzdump/defaults`, { storage }),
+    enabled: node !== undefined && storage !== "",
+  });
+  return { mode: data?.mode ?? "snapshot", compress: data?.compress ?? "zstd" };
+}
+
 /** Backs a guest up. Returns the UPID of the task. */
 export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
   runOn(node, { vmid, ...options }).finally(() => void refreshAll());

@@ -1,7 +1,7 @@
 /** The dialog that backs a guest up now. */
 
 import { useState } from "react";
-import { backUp } from "../api/backup";
+import { backUp, useBackupDefaults } from "../api/backup";
 import { useJobsIf } from "../api/backupJobs";
 import { useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
@@ -35,7 +35,8 @@ export function BackupDialog({
   const copies = copyTexts(t.backupJobs, places);
   const [isCopied, setCopied] = useState(true);
   const gaps = useMountGaps(guest);
-  const [mode, setMode] = useState("snapshot");
+  const [mode, setMode] = useState<string>();
+  const defaults = useBackupDefaults(guest.node, storage);
   const [notes, setNotes] = useState("");
   const [isProtected, setProtected] = useState(false);
   const { errors, attempt, ...state } = useAttempt("storage", "mode", "notes-template", "protected");
@@ -46,7 +47,7 @@ export function BackupDialog({
         await backUp(guest.node, guest.vmid, {
           storage,
           ...(isCopied ? copyOptions(places) : {}),
-          mode: mode === "snapshot" ? undefined : mode,
+          mode,
           "notes-template": template,
           protected: isProtected ? 1 : undefined,
         }),
@@ -83,7 +84,7 @@ export function BackupDialog({
       <SelectField
         id="mode"
         label={t.backup.mode}
-        value={mode}
+        value={mode ?? defaults.mode}
         options={(["snapshot", "stop"] as const).map((value) => ({ value, label: t.backup.modes[value] }))}
         onChange={setMode}
         error={errors.mode}

@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
+import { useBackupDefaults } from "../api/backup";
 import { addJob, changeJob, jobPath, type BackupJob } from "../api/backupJobs";
 import { usePools } from "../api/pools";
 import { useDigest } from "../api/digest";
@@ -81,9 +82,11 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         await withDigest((digest) => changeJob(job.id, { ...parameters, digest }));
       onClose();
     });
+  const node = form.values.node || cluster.nodes.find(({ state }) => state === "online")?.name;
+  const defaults: JobForm["values"] = useBackupDefaults(node, storage);
   const fieldProps = (name: string) => ({
     id: name,
-    value: form.values[name] ?? "",
+    value: form.values[name] || (defaults[name] ?? ""),
     onChange: (value: string) => set({ values: { ...form.values, [name]: value } }),
     error: errors[name],
   });

@@ -30,8 +30,6 @@ describe("printJob", () => {
         exclude: "101,102",
         schedule: "02:00",
         storage: "nas",
-        mode: "snapshot",
-        compress: "zstd",
       },
       ...{
         "repeat-missed": "1",

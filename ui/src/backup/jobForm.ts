@@ -64,8 +64,6 @@ export const NEW_JOB: JobForm = {
   rules: { "keep-daily": "7", "keep-weekly": "4" },
   values: {
     schedule: "02:00",
-    mode: "snapshot",
-    compress: "zstd",
     "repeat-missed": "1",
     "notes-template": "{{guestname}}",
   },

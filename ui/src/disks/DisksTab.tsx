@@ -15,7 +15,7 @@ import { Loading } from "../shell/Loading";
 import { Menu, RowMenu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
-import { itemsOf } from "../shell/values";
+import { itemsOf, type Values } from "../shell/values";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
 
@@ -179,7 +179,8 @@ function MakeDialog({ node, layout, disks, onClose }: MakeProps) {
         },
         { name: "add_storage", label: t.addStorage, kind: "check" },
       ]}
-      save={(values) => {
+      save={({ filesystem = "", ...others }) => {
+        const values: Values = filesystem === "xfs" ? { ...others, filesystem } : others;
         const serials = itemsOf(values.devices ?? values.device ?? "").map((one) => serialOf(disks, one));
         return makeOnDisks(node, layout, { ...values, [isPool ? "serials" : "serial"]: serials.join() }).then(
           follow,

@@ -58,7 +58,7 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   const settingsByKind: Record<SpecialKind, () => Settings> = {
     efi: () => ({ [key]: `${storage}:1,efitype=4m${enrollKeys ? ",pre-enrolled-keys=1" : ""}${format}` }),
     tpm: () => ({ [key]: `${storage}:1,version=v2.0` }),
-    rng: () => ({ [key]: "source=/dev/urandom,max_bytes=1024,period=1000" }),
+    rng: () => ({ [key]: "source=/dev/urandom" }),
     import: () => ({
       [key]: `${storage}:0,import-from=${source}${format},${importOptions(key, settings.scsihw)}`,
       ...boot,

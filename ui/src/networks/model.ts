@@ -50,7 +50,8 @@ export function forwardOf(values: Values, name: string, networks: readonly Netwo
     port: (values.port ?? "").replace(/\s*[-–]\s*/, "-"),
     "to-port": "",
   };
-  return filled({ ...values, ...range, network: own.length > 1 ? name : "" });
+  const protocol = values.protocol === "tcp" ? "" : (values.protocol ?? "");
+  return filled({ ...values, ...range, protocol, network: own.length > 1 ? name : "" });
 }
 
 export const portOf = (forward: Forward): string => `${forward.protocol.toUpperCase()} ${spanOf(forward)}`;
