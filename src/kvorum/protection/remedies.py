@@ -63,8 +63,11 @@ def remedies(rows: Sequence[Mapping[str, Any]]) -> list[str]:
             found += (_second_place(row) or _PROTECT.format_map(common) for row in rows)
         elif not text:
             found += (command for row in rows for command in _for_disks(row, finding))
-        elif text == _RUN_JOB and (len(rows) > 1 or "job" not in finding):  # they may have different jobs
-            found.append(_PROTECT.format_map(common))
+        elif text == _RUN_JOB:  # the guests may have different jobs
+            alike = (each for row in rows for each in row["backup"] if each["code"] == finding["code"])
+            found += (
+                text.format_map(each) if "job" in each else _PROTECT.format_map(common) for each in alike
+            )
         else:
             found.append(text.format_map(defaultdict(lambda: "NODE", {**finding, **common})))
     return [

@@ -184,6 +184,8 @@ def judge(facts: Facts, stock: Stock, now: float) -> Verdict:
         if test is not None and test.level is Level.BROKEN and state.level is not Level.BROKEN:
             failed = [each for each in backups if each[1].has_failed]
             state = _about(Code.BACKUP_TEST_FAILED, Level.BROKEN, facts, failed)
+        if state.code is Code.BACKUP_PENDING and len(jobs) == 1:  # its remedy runs that job
+            state = structs.replace(state, job=next(iter(jobs)) or None)
         in_places = [each for _, *faults in jobs.values() for each in faults]
         risks = [
             each

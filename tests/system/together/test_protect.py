@@ -348,6 +348,17 @@ async def findings(nodes: ThreeNodes, vmid: int, code: str) -> dict[str, Any]:
             await asyncio.sleep(0.05)
 
 
+async def test_a_job_that_names_no_storage_gets_its_first_backup(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0="local:0.001")
+    await nodes.call("POST", "/cluster/backup", {"id": "night", "vmid": 100, "schedule": "02:00"})
+    assert "  Run 'pvecm backup-job run night'" in brief([await findings(nodes, 100, "backup-pending")])
+    task = await nodes.run("POST", PATH, {"vms": 100, "replica": 0, "ha": 0})
+    assert "back up on n1 and n2" in task.log and "Backup " not in task.log, task.log
+    (backup,) = await nodes.tasks("n1", "vzdump")
+    assert "--job-id night" in backup.log
+
+
 async def test_a_missing_copy_and_a_missing_disk_are_backed_up(three_nodes: ThreeNodes) -> None:
     nodes, only_backups = (
         three_nodes,

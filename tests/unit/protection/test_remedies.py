@@ -68,3 +68,8 @@ def test_backups_beside_the_disks_get_a_command_for_their_job() -> None:
 def test_a_pipe_gets_the_commands_too() -> None:
     row = guest(backup=[gap(Code.BACKUP_PENDING, job="night")])
     assert all("Run 'pvecm backup-job run night'." in text for text in (brief([row]), paragraph(row)))
+
+
+def test_guests_with_the_same_gap_get_each_of_their_jobs_once() -> None:
+    rows = [guest(backup=[gap(Code.BACKUP_PENDING, job=job)]) for job in "aab"]
+    assert remedies(rows) == ["'pvecm backup-job run a'", "'pvecm backup-job run b'"]

@@ -14,6 +14,7 @@ import msgspec
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.watch import last_backups
+from kvorum.backup.vzdump.defaults import DEFAULT_STORAGE, DefaultsFile
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, ParameterError
@@ -62,7 +63,7 @@ _FEW = 50
 
 async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan:
     """Returns what "Protect" would do now for the caller. Raises ``KvorumError`` for an unknown guest."""
-    reader, guests = _Reader(ctx), []
+    reader, guests = _Reader(ctx, await _default_storage(ctx)), []
     for vmid in vmids:
         guests.append(reader.guest(vmid))
         await clock.pass_turn()  # judging many guests against many nodes takes a while
@@ -81,6 +82,15 @@ async def plan_for(ctx: Context, vmids: Sequence[int], choices: Choices) -> Plan
     found = {row["vmid"]: findings_of(row) for row in await verdicts_of(ctx, vmids)}
     judged = [replace(guest, findings=found.get(guest.config.vmid, {})) for guest in surveyed]
     return plan(judged, cluster, choices)
+
+
+async def _default_storage(ctx: Context) -> str:
+    """Returns the storage to which this node writes a job that names no place, or "" for a folder."""
+    try:
+        options = await asyncio.to_thread(ctx.service(DefaultsFile).read)
+    except KvorumError:
+        return ""
+    return "" if options.get("dumpdir") else str(options.get("storage", DEFAULT_STORAGE))
 
 
 def findings_of(row: VerdictRow) -> dict[Part, list[Statement]]:
@@ -164,8 +174,9 @@ def _has_listed(answer: Survey | Obstacle | None, storage: str) -> bool:
 class _Reader:
     """Reads the facts that the store has. It parses each file once for all guests."""
 
-    def __init__(self, ctx: Context) -> None:
+    def __init__(self, ctx: Context, default_storage: str) -> None:
         self._ctx, store = ctx, ctx.store
+        self._default_storage = default_storage
         self._storages = ctx.service(Storages)
         self._entries = self._storages.config().entries
         self._owners, self._shape = owners(store.guests()), ctx.service(Prospects).shape()
@@ -238,7 +249,7 @@ class _Reader:
         replicas = (self._freshness.of_job(job) for job in jobs if not (job.disabled or job.removing))
         others = (other for other in store.membership.nodes if other != node)
         last = self._last_backups.get(vmid)
-        covering = (job for job, covered in self._covering if vmid in covered)
+        covering = (self._with_storage(job, node) for job, covered in self._covering if vmid in covered)
         backup_job = min(covering, key=lambda job: self._lacks_storage(job, node), default=None)
         return GuestFacts(
             config, node, disks,
@@ -270,6 +281,12 @@ class _Reader:
             return snapshot_format(self._storages.open(self._storages.config().get(storage)))
         except KvorumError:
             return ""
+
+    def _with_storage(self, job: Section, node: str) -> Section:
+        """Names the default storage in a job without a place. If ``node`` lacks it, that node has another."""
+        is_there = any(entry.id == self._default_storage for entry in self._taking_backups(node))
+        has_place = job.options.keys() & {"storage", "dumpdir"}
+        return job.changed({"storage": self._default_storage}) if is_there and not has_place else job
 
     def _lacks_storage(self, job: Section, node: str) -> bool:
         if "storage" not in job.options or "script" in job.options:  # a script may enable the storage

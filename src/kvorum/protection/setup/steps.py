@@ -90,9 +90,12 @@ class Steps:
         """The backup belongs to the guest's job, whose retention would otherwise never remove it."""
         request: dict[str, object] = {**step.settings, "vmid": vmid}
         guests, users = owners(ctx.store.guests()), ctx.store.read("user.cfg")
-        for job in backup_jobs(ctx.store).values() if ctx.allowed("/", "Sys.Modify") else ():
+        # A job that names the storage comes before one that leaves it to the node's defaults.
+        jobs = sorted(backup_jobs(ctx.store).values(), key=lambda job: "storage" not in job.options)
+        for job in jobs if ctx.allowed("/", "Sys.Modify") else ():
             is_covered = vmid in coverage.covered([job], guests, users.text if users else "")
-            if is_covered and job.options.get("storage") == step.settings["storage"]:
+            place = job.options.get("storage") or job.options.get("dumpdir")
+            if is_covered and place in (None, step.settings["storage"]):
                 request.setdefault("job-id", job.id)
         return await self.call(ctx, "POST", f"/nodes/{ctx.store.node}/vzdump", request)
 
