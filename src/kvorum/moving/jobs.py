@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Collection, Mapping
 
 from kvorum.access.files import domains_cfg
+from kvorum.backup.guest_jobs import PLAIN_JOB
 from kvorum.backup.jobs import JOB_TYPE, checks
-from kvorum.backup.jobs.openings import JOB
 from kvorum.core.entry_checks import words
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
@@ -138,7 +138,7 @@ class _Jobs:
             return
         id = self._merge(scheduler.FILE, scheduler.GUARDS.parse, "backup jobs", job, lists)
         if "compress" not in options and job.options["compress"] == "0":
-            openings.record(move.edit, JOB, id)
+            openings.record(move.edit, PLAIN_JOB, id)
 
     def _with_guests(self, job: Section) -> tuple[Section, dict[str, list[str]]]:
         """Returns a backup job that names only arriving VMs, and its list of them."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvorum.access.openings import REALM
-from kvorum.backup.jobs.openings import JOB
+from kvorum.backup.guest_jobs import PLAIN_JOB
 from kvorum.core.problems import Checks, Object, Problem, ProblemType, Severity, View
 from kvorum.core.reconciler import Reconciler
 from kvorum.firewall.openings import KINDS as FIREWALL
@@ -11,7 +11,7 @@ from kvorum.sdn.openings import ZONE
 from kvorum.store import Edit, Store, edit_files, openings
 from kvorum.store.openings import Kind
 
-KINDS: tuple[Kind, ...] = (*FIREWALL, ZONE, REALM, JOB)
+KINDS: tuple[Kind, ...] = (*FIREWALL, ZONE, REALM, PLAIN_JOB)
 """Each package adds its kinds here."""
 NAMED = 12
 """The problem names this many entries."""

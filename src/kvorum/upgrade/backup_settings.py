@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-from kvorum.backup.guest_jobs import GUEST_JOBS, without
+from kvorum.backup.guest_jobs import GUEST_JOBS, PLAIN_JOB, without
 from kvorum.backup.jobs import JOB_TYPE
-from kvorum.backup.jobs.openings import JOB
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.entry_checks import words
@@ -31,7 +30,7 @@ def changes(store: Store) -> Iterator[Callable[[Edit], None]]:
 def _write(edit: Edit) -> None:
     for job in GUARDS.parse(edit.text(JOBS)).sections:
         if _stays_plain(edit.store, job):
-            openings.record(edit, JOB, job.id)
+            openings.record(edit, PLAIN_JOB, job.id)
     for path, text in _changed(edit).items():
         edit.write(path, text)
 
