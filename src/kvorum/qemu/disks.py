@@ -44,6 +44,8 @@ class Drive:
     """The lock of a writable disk on a file server (``locks.py``)."""
     server_pid: int = 0
     """The process that serves the file, if there is one. It must live as long as the guest."""
+    waits: bool = True
+    """See ``Capabilities.waits``."""
 
 
 def node_name(disk: str) -> str:

@@ -65,7 +65,9 @@ class Drives:
             await asyncio.to_thread(self._resources.chown_volume_to_guest, vmid, volume, opened.path)
         base = backing_volume(kind, volume)
         backing = None if base is None else await self._of_base(vmid, key, base)
-        drive = Drive(str(opened.path), opened.format, direct, backing, pass_fd)
+        drive = Drive(
+            str(opened.path), opened.format, direct, backing, pass_fd, waits=kind.capabilities.waits
+        )
         if kind.capabilities.shared and kind.capabilities.files:
             return await locks.with_lock(vmid, key, disk, drive, kind, volume)
         return drive

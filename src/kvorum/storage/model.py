@@ -59,6 +59,8 @@ class Capabilities:
     """Whether each volume is a file in a directory, which needs no activation."""
     owners: bool = True
     """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
+    waits: bool = True
+    """False if a short outage of the storage's server makes requests fail, instead of wait."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
         """Returns who takes the snapshots of a running guest's volume: QEMU or the storage.

@@ -106,6 +106,45 @@ async def main():
 
 asyncio.run(main())
 """
+OUTAGE = """
+import asyncio, mmap, os, subprocess, sys, time
+from pathlib import Path
+from kvorum.core.paths import Paths
+from kvorum.storage import Storages
+from kvorum.storage.kinds.network import directory
+from memory_store import MemoryStore
+
+name, config = sys.argv[1:]
+directory.CHECK_DEADLINE_S = 100.0  # an emulated processor is slow
+# With echo_interval=3, SMB gives up after about 20 s.
+CUT = "sleep 3; tc qdisc add dev lo root netem loss 100%; sleep 45; tc qdisc delete dev lo root; sleep 3"
+
+async def disk():
+    store = MemoryStore("vm")
+    await store.write("storage.cfg", config)
+    await store.write("priv/storage/share.pw", "password=to,my=cat\\n")
+    kind = Storages(store, Paths.under(Path("/tmp/node")), ()).get(name)
+    return kind.path(await kind.allocate(101, 1 << 20, "raw")), kind.capabilities.waits
+
+def failure(descriptor, block):
+    try:
+        os.pwrite(descriptor, block, 0)
+        os.fdatasync(descriptor)
+        os.preadv(descriptor, [block], 4096)
+    except OSError as error:
+        return error.strerror
+
+path, waits = asyncio.run(disk())
+outage = subprocess.Popen(["sh", "-ec", CUT])  # a later child would wait as it closes the open file
+descriptor, block, has_failed = os.open(path, os.O_RDWR | os.O_DIRECT), mmap.mmap(-1, 4096), False
+while outage.poll() is None:
+    has_failed |= bool(failure(descriptor, block))
+assert outage.returncode == 0 and has_failed != waits
+deadline = time.monotonic() + 120
+while error := failure(descriptor, block):  # a paused VM repeats its request on the same file
+    assert time.monotonic() < deadline, error
+print("done")
+"""
 IMPORT = """
 import asyncio, os, subprocess, sys
 from pathlib import Path
@@ -164,6 +203,14 @@ def test_an_nfs_storage_is_inactive_without_its_server_and_recovers(nfs_server: 
 
 def test_an_smb_storage_is_inactive_without_its_server_and_recovers(smb_server: Vm) -> None:
     check_cycle(smb_server, "share")
+
+
+@pytest.mark.parametrize(("server", "name"), [("nfs_server", "nas"), ("smb_server", "share")])
+def test_requests_wait_for_a_server_or_can_be_repeated_when_it_is_back(
+    request: pytest.FixtureRequest, server: str, name: str
+) -> None:
+    machine: Vm = request.getfixturevalue(server)
+    assert "done" in machine.python(OUTAGE, name, CONFIG, timeout_s=400.0)
 
 
 def test_a_mount_hangs_while_its_server_is_gone_and_recovers(nfs_server: Vm) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -15,11 +16,13 @@ from tenants import MINE, Tenants
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.config import Disk
+from kvorum.guests.vm_config import VmConfig
 from kvorum.qemu import descriptors
 from kvorum.qemu.disks import Drive, fd_set
 from kvorum.qemu.host_resources import PlainHostResources
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import Capabilities
+from kvorum.vm.machine.drives import disk_device
 
 _VM = "/nodes/{node}/qemu/{vmid}"
 
@@ -298,3 +301,23 @@ async def test_space_on_a_storage_is_only_taken_with_the_right_to_it(
 async def test_a_clone_into_a_missing_pool_is_refused_before_it_is_made(tenants: Tenants) -> None:
     with pytest.raises(ParameterError, match="pool 'nowhere' does not exist"):
         await tenants.call(f"POST {_VM}/clone", OWNER, newid=101, pool="nowhere")
+
+
+@pytest.mark.parametrize(
+    ("waits", "options", "expected"),
+    [
+        (True, "", []),
+        (False, "", ["rerror=stop", "werror=stop"]),
+        (False, ",werror=report", ["rerror=stop", "werror=report"]),
+    ],
+)
+async def test_a_vm_pauses_if_an_outage_of_its_storage_makes_requests_fail(
+    tenants: Tenants, monkeypatch: pytest.MonkeyPatch, waits: bool, options: str, expected: list[str]
+) -> None:
+    capabilities = replace(tenants.node.storages.get("local").capabilities, waits=waits)
+    monkeypatch.setattr(DirectoryStorage, "capabilities", capabilities)
+    config = VmConfig.parse(100, f"scsi1: local:200/vm-200-disk-0.raw{options}\n")
+    drive = await tenants.node.manager.starter.drive(100, "scsi1", disk := config.disks["scsi1"])
+    assert [
+        each for each in disk_device(config, "scsi1", disk, drive).split(",") if "error=" in each
+    ] == expected

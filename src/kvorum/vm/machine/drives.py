@@ -39,7 +39,7 @@ def arguments(config: VmConfig, drives: Mapping[str, Drive], synchronous: bool =
         if drive is not None:
             line += ["-blockdev", compact(blockdev(key, disk, drive))]
         index = f",bootindex={100 + boot[key]}" if key in boot else ""
-        line += ["-device", disk_device(config, key, disk, drive is not None, synchronous) + index]
+        line += ["-device", disk_device(config, key, disk, drive, synchronous) + index]
     return line
 
 
@@ -81,16 +81,21 @@ def _shared_controllers(config: VmConfig) -> tuple[str, int]:
     return (layout.of(config).scsi_name, 31) if config.text("scsihw") == "virtio-scsi-pci" else ("scsihw", 7)
 
 
-def disk_device(config: VmConfig, key: str, disk: Disk, has_medium: bool, synchronous: bool = False) -> str:
+def disk_device(
+    config: VmConfig, key: str, disk: Disk, source: Drive | None, synchronous: bool = False
+) -> str:
     """Returns the ``-device`` value for a disk. It refers to the block node that ``blockdev`` defines.
 
     A guest with a ``synchronous`` replica pauses when a write fails. QEMU can't change that at run time.
+    A guest also pauses if its storage's server is away, because an error would damage its file system.
     """
+    if source is not None and not source.waits and not disk.is_cdrom:
+        disk = replace(disk, options={"rerror": "stop", "werror": "stop", **disk.options})
     if synchronous and not is_read_only(disk):
         disk = replace(disk, options={"werror": "stop", **disk.options})
     bus = key.rstrip("0123456789")
     number = int(key[len(bus) :])
-    drive = f",drive={node_name(key)}" if has_medium else ""
+    drive = f",drive={node_name(key)}" if source is not None else ""
     cache = "" if disk.is_cdrom else f",write-cache={'on' if writes_back(disk) else 'off'}"
     rotation = ",rotation_rate=1" if disk.flag("ssd") and bus != "virtio" else ""
     tail = f"{drive},id={key}{cache}{_identity_and_error_properties(disk)}{rotation}"

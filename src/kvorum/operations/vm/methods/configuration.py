@@ -240,7 +240,7 @@ async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | lis
     for key, disk in config.disks.items():
         if (volume := disk.volume) is not None:
             kind = storages.of(volume)
-            drives[key] = Drive(kind.location(volume), kind.format(volume))
+            drives[key] = Drive(kind.location(volume), kind.format(volume), waits=kind.capabilities.waits)
     links, next_fd = {}, 3 + len(numbers)
     for key, nic in config.nics.items():
         taps = nic.queues if nic.bridge else 0

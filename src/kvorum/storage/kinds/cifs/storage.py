@@ -111,7 +111,8 @@ class CifsStorage(NetworkStorage):
 
     @property
     def capabilities(self) -> Capabilities:
-        return dataclasses.replace(super().capabilities, clones=frozenset(), owners=False)
+        # The mount option "hard" does not make requests wait either: they then fail with EAGAIN.
+        return dataclasses.replace(super().capabilities, clones=frozenset(), owners=False, waits=False)
 
     async def clone(
         self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation

@@ -132,7 +132,7 @@ async def _plug_disk(plugging: Plugging, after: VmConfig, key: str, disk: Disk) 
         if drive is not None:
             await plugging.starter.add_drive(plugging.guest, key, disk, drive)
         async with plugging.with_controllers(controllers(after)):
-            device = disk_device(after, key, disk, drive is not None, plugging.guest.record.synchronous)
+            device = disk_device(after, key, disk, drive, plugging.guest.record.synchronous)
             await plugging.monitor.execute("device_add", properties(device))
             if limited(disk):
                 await plugging.guest.limit(key, disk)
