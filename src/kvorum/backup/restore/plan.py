@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.backup.errors import BackupError
-from kvorum.guests.config import Disk
+from kvorum.guests.config import Disk, Nic
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.firewall import from_backup
 from kvorum.guests.vm_config import VmConfig
@@ -131,8 +131,8 @@ def plan_of(
     rules, cards, unfiltered = from_backup(configs.get(FIREWALL, ""), settings)
     settings |= cards
     warnings += unfiltered
+    settings |= _renewed_nics(config, settings, mac_prefix) if unique else {}
     settings |= changes or {}
-    settings |= _renewed_nics(config, settings, unique, mac_prefix)
     warnings += _bridge_warnings(vmid, VmConfig.parse(vmid, "").edit(settings), resources)
     return Plan(settings, disks, cloudinit, rules, tuple(warnings), passwords, config.template)
 
@@ -209,13 +209,9 @@ def _notes(config: VmConfig) -> str:
     return "".join(line for line in lines if not _MAP.match(line))
 
 
-def _renewed_nics(config: VmConfig, settings: Mapping[str, str], unique: bool, prefix: str) -> dict[str, str]:
-    """Returns the settings of the backup's network cards, each with a new MAC address.
-
-    The result is empty if ``unique`` is false. Cards that the restore request overrides are left out.
-    """
-    cards = {key: nic for key, nic in config.nics.items() if settings.get(key) == config.settings[key]}
-    renewed = {key: str(nic.with_mac("")) for key, nic in cards.items()} if unique else {}
+def _renewed_nics(config: VmConfig, settings: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """Returns the ``settings`` of the backup's network cards, each with a new MAC address."""
+    renewed = {key: str(Nic.parse(settings[key]).with_mac("")) for key in config.nics if key in settings}
     return with_generated_values(config.vmid, renewed, prefix)
 
 
