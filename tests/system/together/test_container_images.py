@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
-from image_servers import entry, oci_archive, tar_of
+from image_servers import Member, entry, oci_archive, tar_of
 from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of, running_config  # noqa: F401
 from three_nodes import Task, ThreeNodes, until
 
@@ -256,10 +256,10 @@ async def test_pruning_takes_copied_data_but_no_volume_of_a_snapshot(cluster: Th
     assert "a snapshot needs it" in (await update(cluster, 4, prune=1)).log
 
 
-def plain_image(cluster: ThreeNodes, release: int) -> str:
+def plain_image(cluster: ThreeNodes, release: int, *more: Member) -> str:
     """Returns the path of an image that declares no volume."""
     files = {"release": b"%d" % release, "app": b"#!%d" % release, "etc/app.conf": b"default %d" % release}
-    layer = tar_of(*(entry(name, content) for name, content in files.items()), entry(f"only-in-{release}"))
+    layer = tar_of(*(entry(*each) for each in files.items()), entry(f"only-in-{release}"), *more)
     process = {"Cmd": ["/app"], "Env": [f"RELEASE={release}"], "WorkingDir": "/config"}
     (archive := cluster.root / f"plain_{release}.tar").write_bytes(oci_archive([layer], process))
     return str(archive)
@@ -285,6 +285,26 @@ async def test_an_applications_files_survive_its_updates_without_a_declared_volu
     assert {path(cluster, name).stat().st_uid for name in ("config", "config/settings.db")} == {70}
     assert path(cluster, "config/-empty\nfolder").is_dir() and path(cluster, "config/link").is_symlink()
     assert [each.name for each in path(cluster, "").glob("only-in-*")] == ["only-in-3"]
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        [entry("library/books.db", b"empty")],
+        pytest.param(
+            [entry("srv/"), entry("library", type=b"2", linkname="/srv")],
+            marks=pytest.mark.xfail(strict=True, reason="the files stay behind on the old root volume"),
+        ),
+    ],
+    ids=["a file", "a link"],
+)
+async def test_written_data_outranks_what_the_new_image_has_there(
+    cluster: ThreeNodes, new: list[Member]
+) -> None:
+    await create(cluster, ostemplate=plain_image(cluster, 1, entry("library/")), start=1)
+    path(cluster, "library/books.db").write_text("mine")
+    await pct(cluster, "update-image", ostemplate=plain_image(cluster, 2, *new))
+    assert [each.read_text() for each in path(cluster, "").glob("*/books.db")] == ["mine"]
 
 
 async def test_pruning_spares_a_root_volume_with_files_that_no_other_has(cluster: ThreeNodes) -> None:

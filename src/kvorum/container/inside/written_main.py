@@ -20,7 +20,10 @@ _PASSING = frozenset({
 })  # fmt: skip
 """What has no data, or is made anew at each start."""
 _DESCRIBE_THE_IMAGE = ("/lib/apk/", "/usr/lib/apk/", "/var/lib/dpkg/", "/var/lib/rpm/")
-_SOFTWARE = ("/bin/", "/sbin/", "/lib", "/usr/bin/", "/usr/sbin/", "/usr/lib", "/usr/local/lib/")
+_SOFTWARE = (
+    "/bin/", "/sbin/", "/lib/", "/lib32/", "/lib64/", "/usr/bin/", "/usr/sbin/", "/usr/lib",
+    "/usr/local/lib/",
+)  # fmt: skip
 _ACCOUNTS = frozenset({"/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow"})
 _FILE, _FOLDER, _PARENT = "f", "d", "p"
 """The kinds of entries in a list. A parent is a folder of the image that has something written below it."""
