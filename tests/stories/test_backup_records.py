@@ -20,6 +20,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import overdue
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
+from kvorum.core.errors import KvorumError
 from kvorum.protection import backup_lists, unpruned
 from kvorum.settings import saving
 from kvorum.storage import Storages, backup_news, pins
@@ -313,6 +314,8 @@ async def test_a_backup_stays_while_the_node_of_its_live_restore_is_off(backups:
     await nodes["n2"].kill()
     for notes in ("middle", "new"):
         await backups.run(notes, storage="shared")
+    with pytest.raises(KvorumError, match="live restore"):
+        await nodes.run("DELETE", f"{path}/{quote(needed['volid'], safe='')}")
     assert {row["notes"] for row in await nodes.call("GET", path, query)} == {"needed", "new"}
 
 
@@ -326,3 +329,13 @@ async def test_new_notes_for_a_copy_without_a_pin_leave_the_pin_of_the_other_pla
     await nodes.call("PUT", f"/nodes/n2/storage/local/content/{quote(volid, safe='')}", as_read)
     await backups.run("new", **{"second-node": "n2"})
     assert pin.exists() and {*await backups.rows("n2")} == {"edited", "new"}
+
+
+@pytest.mark.xfail(strict=True, reason="only 'pvecm settings list' shows them, and no command removes them")
+async def test_a_notice_names_a_removed_jobs_archives_of_the_settings(backups: Backups) -> None:
+    nodes = backups.nodes
+    await backups.add_job("daily", "keep-last=1")
+    await backups.run("daily", "daily", settings=1)
+    await nodes.call("DELETE", "/cluster/backup/daily")
+    (archive,) = backups.folder().rglob("settings-*-n1-*")
+    assert any(archive.name in row["message"] for row in await nodes.call("POST", "/cluster/problems"))

@@ -34,7 +34,7 @@ class BackupReaders:
             self._publish()
 
     async def keep_for(self, vmid: int, volume: str) -> None:
-        """Keep a backup from being pruned for a VM of this node. "" ends that. Raises ``KvorumError``."""
+        """Keep a backup from being deleted for a VM of this node. "" ends that. Raises ``KvorumError``."""
         path = FILE.format(node=self._store.node, vmid=vmid)
         await edit_files(
             self._store,
@@ -49,7 +49,7 @@ class BackupReaders:
         wanted = {_line(str(volume), True), _line(str(volume), only_busy)}
         is_shared = self._is_shared(volume.storage)
         for node in (*lines, *self._store.membership.nodes) if is_shared else (holder or self._store.node,):
-            if not wanted.isdisjoint(lines.get(node, ())) or (not only_busy and self._keeps(node, volume)):
+            if not wanted.isdisjoint(lines.get(node, ())) or self._keeps(node, volume):
                 return node
         return ""
 

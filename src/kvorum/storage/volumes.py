@@ -348,7 +348,8 @@ class Volumes:
         self.check_unfrozen(volume, "removed")
         if names.content(volume) != "images":
             if node := self.backup_readers.node_of(volume, only_busy=True):
-                reason, remedy = f"node '{node}' is reading files from it", "try again afterwards"
+                reason = f"node '{node}' is reading files from it, or needs it for a live restore"
+                remedy = "try again afterwards"
                 claim = Claim(
                     name=str(volume),
                     type=OPEN,

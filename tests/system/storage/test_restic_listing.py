@@ -120,6 +120,14 @@ async def test_a_lost_pin_holds_every_backup_that_may_have_had_it(vault):
     assert await vault.listed() == [(None, True)]
 
 
+@pytest.mark.xfail(strict=True, reason="without its newest record, the backup passes for one without a pin")
+async def test_a_backup_stays_if_the_file_with_its_pin_has_vanished(vault):
+    await vault.kind.annotate(volume(2), None, True)
+    vault.note_file("pin")
+    vault.files["pin"].unlink()
+    assert (None, False) not in await vault.listed()
+
+
 async def test_a_repair_takes_a_damaged_file_from_the_cache(vault):
     intact = vault.damage("record 1", keep_cache=True)
     await vault.repair()
