@@ -468,6 +468,10 @@ def rolled_back(config: C, name: str, generation: str) -> C:
         raise GuestConfigError(
             f"{config.label} can't be rolled back to '{name}': {blocker}; correct it in the file"
         )
+    if "rootfs" in config.settings and "rootfs" not in target.settings:
+        raise GuestConfigError(
+            f"{config.label} can't be rolled back to '{name}', because that snapshot has lost its rootfs"
+        )
     omitted = _NOT_COPIED | {"protection", *filter(_is_unused, target.settings)}
     settings = {key: value for key, value in target.settings.items() if key not in omitted}
     if len(settings.get("vmgenid", "")) > 1:
@@ -518,19 +522,46 @@ def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
     return settled.edit(changes, frozenset({"lock"}))
 
 
+def surviving(config: GuestConfig, missing: Collection[str]) -> dict[str, Snapshot]:
+    """Returns the snapshots without the drives whose volumes are ``missing``. One that loses all is gone."""
+    found = {}
+    for name, each in snapshots(config).items():
+        lost = {key for key, disk in _drives_and_unused(each.settings).items() if disk.file in missing}
+        rest = replace(each, settings={key: value for key, value in each.settings.items() if key not in lost})
+        if not lost or rest.disks or rest.whole_disks:
+            found[name] = rest
+    return found
+
+
 def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool, missing: Collection[str]) -> C:
     """Returns a restored guest's configuration with the snapshots of the disks that it had before.
 
     With ``keeps_notes``, the guest keeps its notes too, because no snapshot could bring them back. The
-    snapshots lose the drives whose volumes are ``missing``, because a new volume may get such a name.
+    snapshots lose the drives whose volumes are ``missing``, because a later volume may get such a name.
     """
     if keeps_notes and (notes := before.document.description):
         after = after.edit({"description": notes})
-    for each in snapshots(before).values():
-        lost = {key for key, disk in _drives_and_unused(each.settings).items() if disk.file in missing}
-        settings = {key: value for key, value in each.settings.items() if key not in lost}
+    rest = surviving(before, missing)
+    for each in rest.values():
+        settings = {key: value for key, value in each.settings.items() if key != "parent" or value in rest}
         after = with_snapshot(after, replace(each, settings=settings))
     return after
+
+
+def check_attaching(config: GuestConfig, changes: Mapping[str, str]) -> None:
+    """Raise ``GuestError`` if new settings let the guest write to a disk that a snapshot keeps as it is."""
+    drives = {k: d for k, d in parse_drives(changes).items() if not is_never_written(k, d)}
+    if not drives or not any(COVERED in line for line in config.document.lines):
+        return
+    in_use = {disk.file for disk in (disks(config) | config.unused).values()}
+    for each in snapshots(config).values():
+        kept = {disk.file for disk in each.whole_disks.values()} - in_use
+        for key in sorted(key for key, disk in drives.items() if disk.file in kept):
+            raise GuestError(
+                f"{key}: '{drives[key].file}' is the only copy of snapshot '{each.name}', which a write "
+                f"would change; go back to that snapshot, or run '{config.type.timeline(config.vmid)} "
+                f"--clone {each.name}'"
+            )
 
 
 def without_snapshots(config: C) -> C:

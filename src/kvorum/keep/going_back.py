@@ -21,16 +21,10 @@ def undo_state(state: Thing, *, age_s: float, is_short: bool) -> Permit:
 
 
 def replaced_by_restore(
-    volumes: Iterable[object],
-    states: Iterable[Thing],
-    *,
-    in_snapshots: Collection[object],
-    keeps_snapshots: bool,
+    volumes: Iterable[object], states: Iterable[Thing], *, needed: Collection[object]
 ) -> Permit:
-    """Permits what a restore takes from a guest. Snapshots that stay keep their volumes."""
-    if keeps_snapshots:
-        return Permit(Thing.of_volume(volume) for volume in volumes if volume not in in_snapshots)
-    return Permit([*map(Thing.of_volume, volumes), *states])
+    """Permits the volumes and snapshots that a restore takes from a guest, except the ``needed`` volumes."""
+    return Permit([*(Thing.of_volume(volume) for volume in volumes if volume not in needed), *states])
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,12 +61,19 @@ class RestoreOptions:
     """Whether the overwritten guest gets a snapshot that undoes the restore."""
     keeps_snapshots: bool = False
     """Whether the overwritten guest keeps its snapshots. ``keeps_present`` needs that."""
+    keeps_disks: bool = False
+    """Whether the overwritten guest's disks stay as unused ones, because no snapshot can keep them."""
     is_planned: bool = False
-    """Whether a plan has decided these two. Otherwise ``undo.for_restore`` does."""
+    """Whether a plan has decided these three. Otherwise ``undo.for_restore`` does."""
     skips_damage: bool = False
     """Whether the pieces of a VM's backup that can't be read become zeros."""
     is_beside: bool = False
     """Whether another guest has the backup's addresses."""
+
+    @property
+    def frees_disks(self) -> bool:
+        """Whether the overwritten guest's disks give their space back if it is short."""
+        return not (self.keeps_disks or (self.keeps_present and self.is_planned))
 
     def gives_template(self, present: GuestConfig | None) -> bool:
         """Returns whether a template's backup becomes a template. ``present`` is the overwritten guest.

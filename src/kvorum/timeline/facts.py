@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import TODAYS_FORMS
@@ -52,14 +53,44 @@ async def gather(ctx: Context, vmid: int, target: Target, wishes: Wishes) -> Fac
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER), may_run=True)
     facts = replace(facts, replaced=replaced_disks.since_backup(ctx.store, config, target.entry.time, {}))
-    scope, missing = undo.scope(ctx, config), await undo.dispensable(ctx, config)
-    obstacle = await _obstacle_to_snapshot(ctx, config, scope, missing)
+    return await _for_backup(ctx, config, target, wishes, facts)
+
+
+async def _for_backup(
+    ctx: Context, config: GuestConfig, target: Target, wishes: Wishes, facts: Facts
+) -> Facts:
+    scope, damage = undo.scope(ctx, config), await undo.damage_of(ctx, config)
+    obstacle = effect(Code.DAMAGED) if damage.is_serious else await _obstacle_to_snapshot(ctx, config, scope)
+    can_stay = obstacle is not None and obstacle.code is not Code.NO_SPACE and not config.template
+    obstacle = obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes)
     return replace(
         facts,
-        obstacle=obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes),
+        obstacle=obstacle,
         covered={disk.file for disk in scope.disks.values()},
-        missing=missing,
+        missing=damage.keys,
+        lost_volumes=damage.missing,
+        as_unused=sorted(tree.disks(config).keys() - damage.keys) if can_stay else [],
+        tight=[] if obstacle else await _tight_afterwards(ctx, config, wishes),
     )
+
+
+async def _tight_afterwards(ctx: Context, config: GuestConfig, wishes: Wishes) -> list[str]:
+    """Returns the storages that would be nearly full if the backup has as much data as the present disks.
+
+    A compressed backup's size does not tell that.
+    """
+    storages, sizes = ctx.service(Storages), dict[VolumeId, int]()
+    for disk in tree.disks(config).values():
+        if disk.volume is not None and wishes.storage in (None, "", disk.volume.storage):
+            sizes[disk.volume] = disk.size_bytes or 0
+    tight = []
+    for name, status in (await storages.space.look(each.storage for each in sizes)).items():
+        is_short_with = partial(shortage, status, storage=name, node=ctx.store.node, reserves=2)
+        here = {volume: size for volume, size in sizes.items() if volume.storage == name}
+        if is_short_with(sum(here.values())):  # measuring takes longer
+            data = [await storages.volumes.data_bytes(*each) for each in here.items()]
+            tight += [name] if is_short_with(sum(data)) else []
+    return tight
 
 
 async def _from_other_nodes(ctx: Context, vmid: int, target: Target, facts: Facts) -> Facts:
@@ -128,12 +159,12 @@ async def _for_snapshot(ctx: Context, config: GuestConfig, entry: Entry, facts: 
     must_run = facts.runs and bool(entry.memory) and not _may_start_from(ctx, vmid, name)
     scope = undo.scope(ctx, config, written, runs=must_run)
     covered = {disk.file for disk in scope.disks.values()}
-    obstacle = await _obstacle_to_snapshot(ctx, config, scope) or _obstacle_to_rollback(
-        ctx, written & covered
-    )
+    damage = await undo.damage_of(ctx, config)
+    is_damaged = damage.is_serious or damage.keys
+    obstacle = effect(Code.DAMAGED) if is_damaged else await _obstacle_to_snapshot(ctx, config, scope)
     return replace(
         facts,
-        obstacle=obstacle,
+        obstacle=obstacle or _obstacle_to_rollback(ctx, written & covered),
         in_the_way=in_the_way,
         covered=covered,
         spared=spared,
@@ -161,12 +192,8 @@ async def _can_save_memory(ctx: Context, vmid: int, scope: undo.Scope) -> bool:
     return False
 
 
-async def _obstacle_to_snapshot(
-    ctx: Context, config: GuestConfig, scope: undo.Scope, missing: Collection[str] = ()
-) -> Effect | None:
-    """Returns why the present state can't be kept as a snapshot, but for the keys in ``missing``."""
-    if not await undo.has_its_disks(ctx, config, missing):
-        return effect(Code.DAMAGED)
+async def _obstacle_to_snapshot(ctx: Context, config: GuestConfig, scope: undo.Scope) -> Effect | None:
+    """Returns why the present state of sound disks can't be kept as a snapshot."""
     if config.template or config.lock == SUSPENDED:
         return effect(Code.NO_SNAPSHOTS_NOW)
     if scope.unable:

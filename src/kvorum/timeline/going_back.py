@@ -18,7 +18,6 @@ from kvorum.timeline.plan import (
     Plan,
     Target,
     Wishes,
-    keeps_snapshots,
     plan_of,
     restored_volumes,
     target_of,
@@ -57,7 +56,7 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
         vmid, place.volid or "", wishes.storage or "", force=facts.config is not None,
         start=bool(made.start), archive_node="" if place.node == made.node else place.node,
         shutdown=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),
-        keeps_snapshots=keeps_snapshots(wishes, facts), is_planned=True,
+        keeps_snapshots=wishes.keep is not False, keeps_disks=made.says(Code.KEPT_AS_UNUSED), is_planned=True,
     )  # fmt: skip
     if made.type == "lxc":
         return await container_restore.work(ctx, options, False, "", "")

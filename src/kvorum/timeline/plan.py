@@ -34,6 +34,7 @@ class Code(StrEnum):
     KEPT_FOR_OTHERS = "kept-for-others"
     KEPT_AS_REPLICA = "kept-as-replica"
     KEPT_ON_NODE = "kept-on-node"
+    KEPT_AS_UNUSED = "kept-as-unused"
     SAME_SETTINGS = "same-settings"
     MOVES = "moves"
     IN_SYNC = "in-sync"
@@ -55,6 +56,7 @@ class Code(StrEnum):
     STOPPED = "stopped"
     RESUMES = "resumes"
 
+    KEPT_BRIEFLY = "kept-briefly"
     NOT_WANTED = "not-wanted"
     NO_SPACE = "no-space"
     NO_SNAPSHOTS = "no-snapshots"
@@ -76,6 +78,8 @@ _SENTENCES = {
     Code.KEPT_FOR_OTHERS: "Its present state is kept for a day, but you lack the right to undo this.",
     Code.KEPT_AS_REPLICA: "Its present disks are kept for a day as a replica, so you can undo this.",
     Code.KEPT_ON_NODE: "Its present disks stay on {names} until you delete them.",
+    Code.KEPT_AS_UNUSED: "Its present state can't be kept as a snapshot, so the volumes of {names} stay as "
+    "unused disks until you delete them.",
     Code.SAME_SETTINGS: "Its settings stay as they are.",
     Code.MOVES: "It will be on {names}.",
     Code.IN_SYNC: "The replica is in sync, so it has every write that the guest has flushed.",
@@ -99,6 +103,8 @@ _SENTENCES = {
     Code.SHUT_DOWN: "It is shut down first.",
     Code.STOPPED: "It is stopped at once.",
     Code.RESUMES: "It goes on running from the snapshot's memory.",
+    Code.KEPT_BRIEFLY: "Storage {names} will probably be nearly full. The present state is then kept for "
+    "only a few minutes.",
     Code.NOT_WANTED: f"{_LOST}.",
     Code.NO_SPACE: f"{_LOST}, because there is no space to keep them on {{names}}.",
     Code.NO_SNAPSHOTS: f"{_LOST}, because the format or the storage of {{names}} has no snapshots.",
@@ -211,11 +217,15 @@ class Facts:
     replaced: Collection[str] = ()
     """The keys that have got another disk since the backup, or since the guest's last restore."""
     missing: Collection[str] = ()
-    """The keys whose volumes are missing, if a restore can keep the other disks."""
+    """For a restore: the keys whose volumes are missing."""
+    lost_volumes: Collection[str] = ()
+    """For a restore: all missing volumes, also those of snapshots."""
+    as_unused: Sequence[str] = ()
+    """The keys whose disks a restore can keep as unused ones, in spite of the ``obstacle``."""
     spared: Collection[str] = ()
     """The keys of a replica in the guest's own disks whose volumes now hold other disks."""
     tight: Sequence[str] = ()
-    """The guest's storages on which a replica's data may not fit."""
+    """The guest's storages on which a replica's data may not fit, or that a restore may fill."""
     match: Match | None = None
     """For a rollback to a replica: which disks get its content."""
 
@@ -264,7 +274,7 @@ def plan_of(timeline: Timeline, target: Target, wishes: Wishes, facts: Facts) ->
     start = start if wishes.start is None else wishes.start
     has_choice = facts.config is not None and way != "switch" and facts.obstacle is None
     keep = wishes.keep is not False if has_choice else None
-    loses, effects = _present_state(way, keep, facts)
+    loses, effects = _present_state(way, keep, wishes, facts)
     if way == "snapshot":
         more = _of_snapshot(entry, bool(keep), facts)
     elif way == "backup":
@@ -297,17 +307,21 @@ _Said = tuple[list[Effect], list[Effect]]
 """Losses, and other effects."""
 
 
-def _present_state(way: Way, keep: bool | None, facts: Facts) -> _Said:
+def _present_state(way: Way, keep: bool | None, wishes: Wishes, facts: Facts) -> _Said:
     if facts.config is None:
         return [], []
     if way == "switch":
         return [], _naming(Code.KEPT_ON_NODE, [facts.primary] if facts.primary else [])
+    if facts.as_unused and wishes.keep is not False:
+        return [], [effect(Code.KEPT_AS_UNUSED, facts.as_unused)]
     if facts.obstacle is not None:
         return [facts.obstacle], []
     if keep is False:
         return [effect(Code.NOT_WANTED)], []
     if way == "replica":
         return [], [effect(Code.KEPT_AS_REPLICA)]
+    if facts.tight:
+        return [effect(Code.KEPT_BRIEFLY, facts.tight)], []
     unsaved = [effect(Code.UNSAVED)] if facts.must_run and not facts.saves_memory else []
     return unsaved, [effect(Code.KEPT_AS_SNAPSHOT if facts.may_undo else Code.KEPT_FOR_OTHERS)]
 
@@ -347,12 +361,6 @@ def restored_volumes(entry: Entry, facts: Facts) -> list[str]:
     return [
         disk.file for key, disk in tree.disks(config).items() if key in former and disk.file not in needed
     ]
-
-
-def keeps_snapshots(wishes: Wishes, facts: Facts) -> bool:
-    """Returns whether a guest still has its snapshots after a restore."""
-    is_damaged = facts.obstacle is not None and facts.obstacle.code is Code.DAMAGED
-    return wishes.keep is not False and not is_damaged
 
 
 def _of_replica(entry: Entry, facts: Facts) -> _Said:
@@ -402,18 +410,21 @@ def _without_undo(staying: Collection[str], facts: Facts) -> list[Effect]:
 
 
 def _of_backup(target: Target, wishes: Wishes, keep: bool, facts: Facts) -> _Said:
-    loses, effects = list[Effect](), list[Effect]()
+    loses, effects, keeps_snapshots = list[Effect](), list[Effect](), wishes.keep is not False
     if facts.config is None:
         effects.append(effect(Code.CREATED, [target.node]))
-    elif not keeps_snapshots(wishes, facts):
-        loses += _naming(Code.SNAPSHOTS, tree.names_of(facts.config))
+    else:
+        staying = tree.surviving(facts.config, facts.lost_volumes) if keeps_snapshots else {}
+        loses += _naming(
+            Code.SNAPSHOTS, [name for name in tree.names_of(facts.config) if name not in staying]
+        )
+        effects += _naming(Code.MISSING, sorted(facts.missing) if keep or staying else [])
     if facts.has_firewall:
         loses.append(effect(Code.FIREWALL))
     if not wishes.storage:
         effects.append(effect(Code.FORMER_STORAGES))
     effects += _naming(Code.LEFT_OUT, target.entry.detaches or ()) + _dropped_changes(facts.config)
     effects += _naming(Code.DETACHED, sorted(facts.replaced))
-    effects += _naming(Code.MISSING, sorted(facts.missing) if keeps_snapshots(wishes, facts) else [])
     effects += _without_undo([*(target.entry.detaches or ()), *facts.replaced] if keep else [], facts)
     if len(target.places) > 1:
         effects.append(effect(Code.READ_FROM, [target.places[0].name]))

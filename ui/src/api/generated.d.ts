@@ -2340,12 +2340,12 @@ export interface Answers {
       type?: "qemu" | "lxc";
       node: string;
       loses: Array<{
-        code: "kept-as-snapshot" | "kept-for-others" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "failed-test" | "left-out" | "detached" | "unchanged" | "no-undo" | "gone" | "missing" | "little-space" | "other-key" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "unsaved" | "lacks" | "firewall";
+        code: "kept-as-snapshot" | "kept-for-others" | "kept-as-replica" | "kept-on-node" | "kept-as-unused" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "failed-test" | "left-out" | "detached" | "unchanged" | "no-undo" | "gone" | "missing" | "little-space" | "other-key" | "pending" | "shut-down" | "stopped" | "resumes" | "kept-briefly" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "unsaved" | "lacks" | "firewall";
         names: Array<string>;
         text: string;
       }>;
       effects: Array<{
-        code: "kept-as-snapshot" | "kept-for-others" | "kept-as-replica" | "kept-on-node" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "failed-test" | "left-out" | "detached" | "unchanged" | "no-undo" | "gone" | "missing" | "little-space" | "other-key" | "pending" | "shut-down" | "stopped" | "resumes" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "unsaved" | "lacks" | "firewall";
+        code: "kept-as-snapshot" | "kept-for-others" | "kept-as-replica" | "kept-on-node" | "kept-as-unused" | "same-settings" | "moves" | "in-sync" | "outdated" | "created" | "former-storages" | "read-from" | "failed-test" | "left-out" | "detached" | "unchanged" | "no-undo" | "gone" | "missing" | "little-space" | "other-key" | "pending" | "shut-down" | "stopped" | "resumes" | "kept-briefly" | "not-wanted" | "no-space" | "no-snapshots" | "no-snapshots-now" | "only-newest" | "too-many" | "damaged" | "snapshots" | "some-snapshots" | "overwritten" | "unsaved" | "lacks" | "firewall";
         names: Array<string>;
         text: string;
       }>;

@@ -15,6 +15,10 @@ const enSentences: Sentences = {
   "kept-for-others": () => "Its present state is kept for a day, but you lack the right to undo this.",
   "kept-as-replica": () => "Its present disks are kept for a day as a replica, so you can undo this.",
   "kept-on-node": (node) => `Its present disks stay on ${node} as a kept replica, until you delete them.`,
+  "kept-as-unused": (keys) =>
+    `Its present state can't be kept as a snapshot, so the volumes of ${keys} stay as unused disks until you delete them.`,
+  "kept-briefly": (names) =>
+    `Storage ${names} will probably be nearly full. The present state is then kept for only a few minutes.`,
   "same-settings": () => "Its settings stay as they are.",
   moves: (node) => `It will be on ${node}.`,
   "in-sync": () => "The replica is in sync, so it has every write that the guest has flushed.",
@@ -90,6 +94,10 @@ const de: typeof en = {
       "Die jetzigen Disks bleiben einen Tag als Replikat erhalten. Sie können den Schritt also rückgängig machen.",
     "kept-on-node": (node) =>
       `Die jetzigen Disks bleiben als aufbewahrtes Replikat auf ${node}, bis Sie sie löschen.`,
+    "kept-as-unused": (keys) =>
+      `Der jetzige Stand lässt sich nicht als Snapshot aufbewahren. Die Volumes von ${keys} bleiben deshalb als unbenutzte Disks, bis Sie sie löschen.`,
+    "kept-briefly": (names) =>
+      `Storage ${names} wird voraussichtlich fast voll. Der jetzige Stand bleibt dann nur wenige Minuten erhalten.`,
     "same-settings": () => "Die Einstellungen bleiben, wie sie sind.",
     moves: (node) => `Der Gast liegt danach auf ${node}.`,
     "in-sync": () => "Das Replikat ist synchron. Es enthält jeden bestätigten Schreibzugriff.",

@@ -83,7 +83,7 @@ class Prepared:
     def needs(self, replaced: Collection[VolumeId]) -> list[Need]:
         """Returns the space for the new disks. ``replaced`` are the volumes of the overwritten guest."""
         needs, content = [], self.content
-        replaced = () if self.options.keeps_present and self.options.is_planned else replaced
+        replaced = replaced if self.options.frees_disks else ()
         for archived in self.plan.disks:
             kind, _ = self.targets[archived.key]
             data = content.data_bytes.get(archived.device, 0)
@@ -179,8 +179,8 @@ class Restores:
         async with off, keeping or contextlib.nullcontext(), self._manager.gate.hold(restoring):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
-            going, permit = undo.given_up(existing, keeps_snapshots=options.keeps_snapshots)
-            lost = await undo.lost_volumes(self._storages, existing, keeps_snapshots=options.keeps_snapshots)
+            lost = await undo.lost_volumes(self._manager, existing, keeps_snapshots=options.keeps_snapshots)
+            going, permit = undo.given_up(existing, lost, keeps_snapshots=options.keeps_snapshots)
             async with (
                 self._storages.space.reserve(prepared.needs(old_volumes)) as room,
                 self._unfinished.operation(
@@ -192,6 +192,7 @@ class Restores:
                     log=log,
                 ) as operation,
             ):
+                operation.avoid(lost)
                 before = existing
                 if before is None:
                     empty = VmConfig.parse(vmid, "", self._registry.path(vmid))
@@ -230,7 +231,7 @@ class Restores:
         settings = {**plan.settings, **{key: str(disk) for key, disk in new_disks.items()}}
         volumes = {each.key: each.disk.file for each in plan.disks}
         newer = replaced_disks.since_backup(self._registry.store, before, prepared.content.created, volumes)
-        covered = new_disks.keys() - before.left_out_of_backups - newer
+        covered = () if options.keeps_disks else new_disks.keys() - before.left_out_of_backups - newer
         replaced = {disk.volume for key, disk in before.disks.items() if key in covered}
         for ref in volume_references(before, snapshots=False):
             is_disk = ref.is_owned and not ref.disk.is_cdrom and ref.key != "vmstate"

@@ -13,6 +13,7 @@ from typing import Protocol, cast
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
+from kvorum.guests import snapshot_tree
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import (
     ConfigChange,
@@ -164,6 +165,7 @@ def _check(config: ContainerConfig, change: ConfigChange, *, running: bool) -> N
     """Raise ``KvorumError`` for a change that contradicts itself or the container. Does no I/O."""
     change.check()
     check_protection(config, change)
+    snapshot_tree.check_attaching(config, change.changes)
     after, root = applied_to_stopped(config, change), parse_drives(change.changes).get(ROOT)
     is_correction = after.unprivileged and "unprivileged" in config.ignored  # of a mistyped value
     is_touched = "unprivileged" in {*change.changes, *change.delete}

@@ -77,13 +77,13 @@ class Plan:
     keeps_present: bool = False
     keeps_snapshots: bool = False
     is_planned: bool = False
-    """For these three, see ``RestoreOptions``."""
+    frees_disks: bool = True
+    """For these four, see ``RestoreOptions``."""
 
     @property
     def freed(self) -> list[VolumeId]:
         """The volumes whose space comes back at the end."""
-        is_promised = self.keeps_present and self.is_planned
-        return own_volumes(self.replaces) if self.replaces is not None and not is_promised else []
+        return own_volumes(self.replaces) if self.replaces is not None and self.frees_disks else []
 
 
 def with_macs(
@@ -216,8 +216,8 @@ class Creation:
 
     async def _create(self, plan: Plan, operation: Operation, new: NewVolumes, log: TaskLog) -> None:
         registry, vmid, before = self._manager.registry, operation.vmid, plan.replaces
-        old_volumes, permit = undo.given_up(before, keeps_snapshots=plan.keeps_snapshots)
-        lost = await undo.lost_volumes(self._storages, before, keeps_snapshots=plan.keeps_snapshots)
+        lost = await undo.lost_volumes(self._manager, before, keeps_snapshots=plan.keeps_snapshots)
+        old_volumes, permit = undo.given_up(before, lost, keeps_snapshots=plan.keeps_snapshots)
         async with (
             self._storages.space.reserve(new.growth(plan.data_bytes, plan.freed)) as room,
             self._unfinished.operation(
@@ -230,6 +230,7 @@ class Creation:
                 log=log,
             ) as record,
         ):
+            record.avoid(lost)
             if before is None:
                 empty = ContainerConfig.parse(
                     vmid, "", GuestType.CONTAINER.config_path(registry.store.node, vmid)

@@ -18,6 +18,7 @@ from kvorum.guests.firewall import from_backup
 from kvorum.guests.gate import Kind
 from kvorum.guests.registry import Registry
 from kvorum.interface import Context, TaskLog, Work
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations import beside
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.container.creation import Creation, Plan, with_host_managed, with_macs
@@ -111,8 +112,11 @@ async def work(
     options, warnings = await undo.for_restore(ctx, options, present) if present else (options, [])
     options = await beside.decided(ctx.store, options, backup.saved.config)
     newer = await _newer_volumes(ctx, options, backup, present) if present else set()
+    lost = await undo.lost_volumes(
+        ctx.service(GuestManager), present, keeps_snapshots=options.keeps_snapshots
+    )
     restored = await asyncio.to_thread(
-        plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__, newer
+        plan_of, backup.saved.config, options, present, usable_storages(ctx).__contains__, newer, lost
     )
     saved = {key: value for key, value in restored.config.settings.items() if key not in changes}
     rules, cards, unfiltered = from_backup(backup.saved.firewall, saved)
@@ -157,7 +161,7 @@ async def work(
         is_restore=True, chosen=changes, source_vmid=vmid if is_own else None, identity=identity,
         firewall=filter.rules, qcow2=restored.qcow2, shutdown=options.shutdown and present is not None,
         keeps_present=options.keeps_present, keeps_snapshots=options.keeps_snapshots,
-        is_planned=options.is_planned,
+        is_planned=options.is_planned, frees_disks=options.frees_disks,
     )  # fmt: skip
     return await Creation(ctx).work(plan)
 

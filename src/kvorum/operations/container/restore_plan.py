@@ -51,15 +51,20 @@ def plan_of(
     present: ContainerConfig | None,
     has_storage: Callable[[str], bool],
     newer: Collection[str] = (),
+    missing: Collection[str] = (),
 ) -> Restored:
     """Returns the plan for a backup whose configuration is ``text``. Raises ``KvorumError``.
 
     ``present`` is the container that the restore overwrites. As in Proxmox VE, a ``rootfs`` among the changes
-    replaces all of the backup's mount points. ``newer`` are the keys that have got another volume since.
+    replaces all of the backup's mount points. ``newer`` are the keys that have got another volume since,
+    and ``missing`` the present container's volumes that no longer exist.
     """
     changes = dict(options.changes or {})
     if present is not None and options.keeps_snapshots:
         present = tree.without_snapshots(present)  # they stay, and keep their own volumes
+        drives = (present.disks | present.unused).items()
+        present = present.edit({}, frozenset(key for key, disk in drives if disk.file in missing))
+        newer = present.mounts.keys() if options.keeps_disks else newer
     saved = ContainerConfig.parse(options.vmid, text, "pct.conf")
     dropped = frozenset(
         key for key in (*saved.settings, *saved.ignored) if ROOT in changes and is_disk_key(key)

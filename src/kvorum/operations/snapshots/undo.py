@@ -42,6 +42,7 @@ from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.volumes.settling import warn_on_error
 from kvorum.storage import Storages
 from kvorum.storage.errors import NoSpace
+from kvorum.storage.names import is_cloudinit_volume
 from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.storage.space import Need
 from kvorum.store.node_versions import node_versions
@@ -101,60 +102,85 @@ def may_undo(ctx: Context, vmid: int) -> bool:
     return any(ctx.allowed(f"/vms/{vmid}", each) for each in ("VM.Snapshot", "VM.Snapshot.Rollback"))
 
 
-async def missing_disks(storages: Storages, config: GuestConfig) -> dict[str, str]:
-    """Returns the volumes of a guest's disks that their storages lack, by key. Raises ``KvorumError``."""
-    volumes = {key: disk.volume for key, disk in tree.disks(config).items() if disk.volume is not None}
-    return {key: str(each) for key, each in volumes.items() if not await storages.of(each).exists(each)}
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """What is wrong with a guest's disks."""
+
+    missing: frozenset[str]
+    """The guest's volumes that this node lacks, also those of its snapshots."""
+    keys: frozenset[str]
+    """The keys of the attached disks among them."""
+    is_serious: bool
+    """Whether the guest could not go back to a snapshot of the other disks."""
 
 
-async def dispensable(ctx: Context, config: GuestConfig) -> set[str]:
-    """Returns the keys of the missing disks, if the guest's states are of use without them."""
-    with contextlib.suppress(KvorumError):
-        keys = {*await missing_disks(ctx.service(Storages), config)}
-        if keys < tree.disks(config).keys() and "rootfs" not in keys and _may_choose_disks(ctx):
-            return keys
-    return set()
+async def damage_of(ctx: Context, config: GuestConfig) -> Damage:
+    """Looks at a guest's volumes. One that can't be read, or whose storage is off, is not missing."""
+    missing, is_unsound = await _look(ctx.service(GuestManager), config)
+    keys = frozenset(key for key, disk in tree.disks(config).items() if disk.file in missing)
+    is_essential = keys == tree.disks(config).keys() or "rootfs" in keys or not _may_choose_disks(ctx)
+    has_failed = bool(ctx.service(DiskFailures).of(config.vmid))
+    return Damage(missing, keys, is_unsound or has_failed or (bool(keys) and is_essential))
 
 
-async def has_its_disks(ctx: Context, config: GuestConfig, but: Collection[str] = ()) -> bool:
-    """Returns whether this node has the guest's present disks ``but`` some keys, and none has failed."""
-    if ctx.service(DiskFailures).of(config.vmid):
-        return False
-    with contextlib.suppress(KvorumError):
-        ctx.service(GuestManager).gate.ask_participants(Operation(Kind.SNAPSHOT, config.vmid, Origin.USER))
-        return (await missing_disks(ctx.service(Storages), config)).keys() <= {*but}
-    return False
+async def _look(manager: GuestManager, config: GuestConfig) -> tuple[frozenset[str], bool]:
+    """Returns the missing volumes, and whether an attached one can't be read."""
+    storages, attached = manager.storages, {disk.volume for disk in tree.disks(config).values()}
+    volumes = [each for each in own_volumes(config) if not is_cloudinit_volume(each)]
+    try:
+        manager.gate.ask_participants(Operation(Kind.SNAPSHOT, config.vmid, Origin.USER))
+    except KvorumError:  # the guest's local disks are on another node, which keeps them
+        shared = {entry.id for entry in storages.config().entries if entry.shared}
+        return frozenset(str(each) for each in volumes if each.storage not in shared), True
+    missing, is_unsound = set(), False
+    for volume in volumes:
+        try:
+            if not await storages.of(volume).exists(volume):
+                missing.add(str(volume))
+            elif volume in attached:
+                await storages.of(volume).size(volume)  # this reads an image's header
+        except KvorumError:
+            is_unsound |= volume in attached
+    return frozenset(missing), is_unsound
 
 
 async def for_restore(
     ctx: Context, options: RestoreOptions, config: GuestConfig
 ) -> tuple[RestoreOptions, list[str]]:
     """Returns the options with what a restore over a guest can keep, and a warning about the rest."""
-    if options.is_planned:
+    if options.is_planned or config.template:
         return options, []
-    missing = await dispensable(ctx, config)
-    if not await has_its_disks(ctx, config, missing):
-        names = ", ".join(tree.names_of(config))
-        return options, [f"a disk is damaged or missing, so these snapshots are lost: {names}"] * bool(names)
-    is_possible = not (config.template or config.lock or scope(ctx, config).unable or is_full(ctx, config))
-    warnings = [f"the volume of {key} is missing, so the kept states lack it" for key in sorted(missing)]
-    return replace(options, keeps_snapshots=True, keeps_present=is_possible), warnings
+    damage = await damage_of(ctx, config)
+    is_possible = not (damage.is_serious or config.lock or scope(ctx, config).unable or is_full(ctx, config))
+    warnings = [f"the volume of {key} is missing, so the kept states lack it" for key in sorted(damage.keys)]
+    if lost := sorted({*tree.names_of(config)} - tree.surviving(config, damage.missing).keys()):
+        warnings.append(f"their disks are missing, so these snapshots are lost: {', '.join(lost)}")
+    kept = replace(options, keeps_snapshots=True, keeps_present=is_possible, keeps_disks=not is_possible)
+    return kept, warnings
 
 
-def given_up(config: GuestConfig | None, *, keeps_snapshots: bool) -> tuple[list[VolumeId], Permit]:
-    """Returns the volumes that a restore over a guest may remove, and the restore's permit."""
+async def lost_volumes(
+    manager: GuestManager, config: GuestConfig | None, *, keeps_snapshots: bool
+) -> frozenset[str]:
+    """Returns the missing volumes that a restored guest forgets. Call this before a new one gets a name."""
+    return (await _look(manager, config))[0] if config and keeps_snapshots else frozenset()
+
+
+def given_up(
+    config: GuestConfig | None, lost: Collection[str], *, keeps_snapshots: bool
+) -> tuple[list[VolumeId], Permit]:
+    """Returns the volumes that a restore over a guest may remove, and the restore's permit.
+
+    The ``lost`` volumes are not among them, because they may come back with their disk.
+    """
     if config is None:
         return [], NOTHING
-    kept = {ref.volume for ref in volume_references(config) if ref.snapshot}
-    permit = going_back.replaced_by_restore(
-        own_volumes(config), tree.states(config), in_snapshots=kept, keeps_snapshots=keeps_snapshots
-    )
-    return [each for each in own_volumes(config) if permit.covers(Thing.of_volume(each))], permit
-
-
-async def lost_volumes(storages: Storages, config: GuestConfig | None, *, keeps_snapshots: bool) -> set[str]:
-    """Returns the volumes that the snapshots lose in a restore. Call this before a new one gets a name."""
-    return {*(await missing_disks(storages, config)).values()} if config and keeps_snapshots else set()
+    staying = tree.surviving(config, lost) if keeps_snapshots else {}
+    needed = {ref.volume for ref in volume_references(config) if ref.snapshot in staying}
+    volumes = [each for each in own_volumes(config) if str(each) not in lost]
+    states = (Thing.of_state(config.vmid, name) for name in tree.names_of(config) if name not in staying)
+    permit = going_back.replaced_by_restore(volumes, states, needed=needed)
+    return [each for each in volumes if permit.covers(Thing.of_volume(each))], permit
 
 
 async def make_room(ctx: Context, vmid: int, needs: Collection[Need], task_log: TaskLog) -> None:
@@ -236,7 +262,7 @@ async def _take(ctx: Context, vmid: int, written: Collection[str], with_memory: 
         )
 
     found = scope(ctx, config, written, runs=manager.running(vmid) is not None)
-    missing = set() if written else await dispensable(ctx, config)
+    missing = frozenset() if written else (await damage_of(ctx, config)).keys
     try:
         if found.unable:
             raise GuestError(f"the format or the storage of {found.unable[0]} has no snapshots")

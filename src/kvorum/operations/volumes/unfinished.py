@@ -225,6 +225,10 @@ class VolumeOperation:
             note.volumes or note.reassigned or note.creates_guest or note.runs_from_backup
         )
 
+    def avoid(self, volumes: Iterable[str]) -> None:
+        """Give no new volume one of these names, which the configuration has for missing ones."""
+        self._old_volumes = (*self._old_volumes, *volumes)
+
     def record_volume(self, volume: VolumeId | None) -> None:
         """Add a volume to the record before the volume is created. This call blocks.
 
