@@ -28,7 +28,6 @@ from kvorum.operations.disk_move.rescan import Rescan
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.volumes.unfinished import Departure
 from kvorum.placement import offers
-from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates
@@ -489,11 +488,7 @@ async def test_a_guest_with_a_tpm_fails_over_at_the_first_attempt(lost: LostNode
     assert lost.replication.replicas.read("100-0") is None
 
 
-@pytest.mark.parametrize(("limit", "lost_count"), [(3, 0), (2, 1)])
-async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
-    lost: LostNode, monkeypatch: pytest.MonkeyPatch, limit: int, lost_count: int
-) -> None:
-    monkeypatch.setattr(point_snapshots, "MAX_SNAPSHOTS", limit)
+async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(lost: LostNode) -> None:
     await lost.node.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tpoints 3\n")
     source, node = lost.replication.source, lost.node
     state = await source.storages.get("local").allocate(100, 4 * MIB, "raw")
@@ -505,10 +500,9 @@ async def test_a_guest_with_a_tpm_keeps_its_earlier_restore_points(
     points = lost.replication.replica().points
     await lost.take_over()
     await lost.settle()
-    assert sum(points[0].id in line for line in lost.replication.log.warnings) == lost_count
-    names = [point.snapshot for point in points[lost_count:]]
+    names = [point.snapshot for point in points]
     assert tree.snapshots(node.manager.registry.config(100)).keys() == {*names}
-    for byte, name in enumerate(names, lost_count):
+    for byte, name in enumerate(names):
         await node.snapshots.roll_back(100, name, ANYTHING, who="root@pam", log=lost.replication.log)
         volume = node.manager.registry.config(100).disks["tpmstate0"].volume
         assert node.storages.of(volume).path(volume).read_bytes() == bytes([byte + 1]) * 4 * MIB

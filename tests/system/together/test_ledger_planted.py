@@ -6,6 +6,7 @@ Each fault comes with a script, which passes without it, and with the finding th
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import sys
 from collections.abc import Callable
 from typing import NamedTuple
@@ -50,6 +51,13 @@ class Fault(NamedTuple):
 
 def returning(value: object, owner: object, name: str) -> Plant:
     return lambda patch: patch.setattr(owner, name, lambda *_, **__: value)
+
+
+def drop_arriving_points(patch: pytest.MonkeyPatch) -> None:
+    protection = point_snapshots.Protection
+    patch.setattr(
+        point_snapshots, "Protection", lambda *a, **k: dataclasses.replace(protection(*a, **k), arriving=())
+    )
 
 
 def forget_last_states(patch: pytest.MonkeyPatch) -> None:
@@ -138,7 +146,7 @@ def ignore_notes_of_undo_states(patch: pytest.MonkeyPatch) -> None:
 
 FAULTS = {
     "a migration drops an earlier replica": Fault(
-        returning(False, point_snapshots, "_can_arrive"),
+        drop_arriving_points,
         "create two=0; replicate rules=3; write; migrate to=n2",
         LOST.format(1),
     ),

@@ -370,3 +370,15 @@ async def test_a_kept_replicas_volume_that_the_guest_has_got_stays_its_disk(thre
     await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi2": state.unchanged_volumes["scsi1"]})
     await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state.snapshot})
     assert cluster.read(100, "scsi2") == 2
+
+
+async def test_a_migration_is_refused_if_it_would_lose_a_replica_on_its_target(three_nodes):
+    await (cluster := three_nodes).create(100, scsi0=LOCAL, start=1)
+    await add_job(cluster, 0, "n2", "keep-last=3")
+    first = await point_with(cluster, 1)
+    cluster.patch.setattr("kvorum.replication.copies.point_snapshots._can_arrive", lambda *_: False)
+    with pytest.raises(TaskFailed, match="would lose the earlier replica"):
+        await migrate(cluster, "n2")
+    assert cluster.runs_on(100) == "n1" and not cluster.config(100).lock
+    await point_with(cluster, 2)
+    assert await byte_in(cluster, first) == 1

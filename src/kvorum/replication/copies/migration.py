@@ -236,7 +236,7 @@ class ReplicaCopies(Copies):
                 raise KvorumError(
                     f"can't read the earlier replicas of job {job.id} on node '{target}': {error}; try again"
                 ) from error
-            log.warn(f"the earlier replicas of job {job.id} are lost, because they can't be read: {error}")
+            log.warn(f"the replicas of job {job.id} can't be read, and stay on node '{target}': {error}")
             replica = None
         is_unused = replica is not None and replica.points and not (request.copies or request.arrived)
         if is_unused:  # see ``CopyKeeper.settle``

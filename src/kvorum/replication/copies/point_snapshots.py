@@ -15,6 +15,7 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.core.features import TODAYS_FORMS
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
 from kvorum.guests import snapshot_tree as tree
@@ -49,11 +50,6 @@ from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
-MAX_SNAPSHOTS = 100
-"""The most restore points that a migration, or a failover with a TPM, turns into snapshots.
-
-Each enlarges the guest's configuration, and its TPM state may have to be copied before the guest can run.
-"""
 UNDO_NOTE = "The disks before going back to a replica"
 _POINT = re.compile(rf"{PREFIX}[0-9a-f]{{16}}")
 
@@ -105,20 +101,14 @@ def storable(store: Store, replica: Replica) -> Replica:
 
 
 def across_failover(
-    replica: Replica, job: Job | None, log: TaskLog, *, is_in_sync: bool, has_tpm: bool, keeps_newest: bool
+    replica: Replica, job: Job | None, *, is_in_sync: bool, keeps_newest: bool
 ) -> list[Point]:
-    """Returns the restore points that survive a failover, and warns about those beyond the limit."""
+    """Returns the restore points that survive a failover."""
     *earlier, newest = replica.points
     keeps_history = not is_in_sync or job is None or job.points > 1
     points = [each for each in earlier if keeps_history or each.until or each.job]
     if keeps_newest or (job is not None and job.points > 1 and not newest.extra and replica.owed is None):
         points.append(newest)
-    if has_tpm and (lost := points[:-MAX_SNAPSHOTS]):
-        log.warn(
-            f"the earlier replicas of job {replica.job} with the ids {', '.join(each.id for each in lost)} "
-            f"are lost, because a VM with a TPM keeps only {MAX_SNAPSHOTS} as snapshots"
-        )
-        return points[-MAX_SNAPSHOTS:]
     return points
 
 
@@ -210,7 +200,7 @@ def across_migration(
 
     ``keys`` are the disks that become the new replica, and ``replica`` is the one on the target. A job with
     one restore point keeps no history, so the moment of the move replaces it. A point that undoes a recent
-    rollback stays, and so do the points of other jobs.
+    rollback stays, and so do the points of other jobs. Raises ``GuestError`` if one would be lost.
     """
     files = {config.disks[key].file for key in keys}
     migrating = tree.names_of(parse_config(config.vmid, request.config))
@@ -235,9 +225,13 @@ def across_migration(
         log.line(detail(f"the replica '{name}' has expired, because job {job.id} keeps {job.retention}"))
     arriving, unseeded = list[tree.Snapshot](), list[tree.Snapshot]()
     seeds: dict[str, list[tuple[str, str]]] = {}
-    wanted = [each for each in points if each.snapshot not in going]
-    usable = [each for each in wanted if _can_arrive(each, config, request)][-MAX_SNAPSHOTS:]
-    for point in usable:
+    for point in (each for each in points if each.snapshot not in going):
+        if not _can_arrive(point, config, request):
+            raise GuestError(
+                f"the migration would lose the earlier replica {point.id} of job {job.id}, because its "
+                f"volumes can't pass to {config.label}; choose another node, wait until that replica has "
+                f"expired, or delete it (see '{config.type.timeline(config.vmid)}')"
+            )
         note = _note(point, job.id, expires=True)
         former = _other_volumes(point, config, request)
         seeded = {
@@ -249,21 +243,6 @@ def across_migration(
         unseeded.append(_as_snapshot(point, config, former | seeded, note, parent))
         for key, volume in seeded.items():
             seeds.setdefault(key, []).append((volume, point.snapshot))
-        for key in sorted(point.disks.keys() - config.disks.keys() - former.keys()):
-            log.warn(
-                f"the earlier replica {point.id} loses {key}, because the {config.type.noun} no longer has "
-                "that disk"
-            )
-    if lost := [each.id for each in wanted if each not in usable]:
-        why = f"the {config.type.noun} does not use the volumes that hold them"
-        why = (
-            f"a {config.type.noun} keeps only {MAX_SNAPSHOTS} as snapshots"
-            if len(usable) == MAX_SNAPSHOTS
-            else why
-        )
-        log.warn(
-            f"the earlier replicas of job {job.id} with the ids {', '.join(lost)} are lost, because {why}"
-        )
     staying = [each.name for each in here if each.name not in going]
     permit |= _passed_on(config.vmid, staying)
     return Protection(job.id, {}, arriving, seeds, staying, permit, extra=job.points > 1, unseeded=unseeded)
@@ -279,16 +258,15 @@ def _expired(vmid: int, points: Mapping[str, float], unkept: Collection[str], ho
 
 
 def _can_arrive(point: Point, config: GuestConfig, request: Request) -> bool:
-    """Returns whether the guest's volumes on the target will have a restore point's snapshot."""
+    """Returns whether the guest's volumes on the target will have a restore point with all its disks."""
     former = _other_volumes(point, config, request)
-    keys = point.disks.keys() & {*config.disks, *former}
     copied = {disk.key for disk in request.disks if not disk.shared}
 
     def has(key: str) -> bool:
         is_seeded = key in STATE_DISKS and key in copied  # the target copies the snapshot to a new volume
         return key in former or is_seeded or point.disks[key] == request.copies.get(key)
 
-    return bool(keys) and all(map(has, keys))
+    return all(map(has, point.disks))
 
 
 def _other_volumes(point: Point, config: GuestConfig, request: Request) -> dict[str, str]:

@@ -141,7 +141,7 @@ class Promoter:
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
         if replica is not None and not after.template:
-            after = await self._with_points(judge, after, replica, record, log)
+            after = await self._with_points(judge, after, replica, record)
         elif copy.history is not None:
             after = with_points(
                 judge, after, copy.history, storable(store, copy.history).points, expires=True
@@ -173,7 +173,7 @@ class Promoter:
         return record
 
     async def _with_points(
-        self, judge: CopyJudge, config: GuestConfig, replica: Replica, record: Failover, log: TaskLog
+        self, judge: CopyJudge, config: GuestConfig, replica: Replica, record: Failover
     ) -> GuestConfig:
         """Returns the new configuration with the replica's restore points that survive the failover."""
         job, disks = jobs(self._store).get(record.job), replica.points[-1].disks
@@ -182,9 +182,8 @@ class Promoter:
         if has_other_disk := not used >= {*disks.values()}:
             await self._replicas.take_owed(replica.job)
         points = across_failover(
-            storable(self._store, replica), job, log, is_in_sync=bool(record.session), has_tpm=TPM in disks,
-            keeps_newest=has_other_disk,
-        )  # fmt: skip
+            storable(self._store, replica), job, is_in_sync=bool(record.session), keeps_newest=has_other_disk
+        )
         return with_points(judge, config, replica, points, expires=job is not None)
 
     async def _prepare(
