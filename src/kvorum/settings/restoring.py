@@ -317,5 +317,4 @@ class Restore:
         if report.error:
             raise KvorumError(report.error)
         for warning in report.warnings:
-            if not warning.startswith("the backup is of a template"):
-                log.warn(warning)
+            log.warn(warning)
