@@ -8,13 +8,13 @@ import psutil
 
 
 def children_with(part: str) -> list[psutil.Process]:
-    """Returns the descendants whose command line contains ``part``.
+    """Returns the descendants whose command line, or whose restic repository, contains ``part``.
 
     Those that end meanwhile are left out, and so are the zombies that earlier tests have left.
     """
     found = []
     for child in psutil.Process().children(recursive=True):
         with contextlib.suppress(psutil.Error):
-            if part in " ".join(child.cmdline()):
+            if part in " ".join((*child.cmdline(), child.environ().get("RESTIC_REPOSITORY", ""))):
                 found.append(child)
     return found

@@ -356,8 +356,10 @@ async def test_a_further_run_finishes_a_template_and_a_waiting_id_is_not_offered
     old = three_nodes
     for vmid in (100, 101):
         await old.create(vmid, "n2", scsi0="local:0.001")
-    await old.run("POST", f"{old.vm(100)}/template")
-    await old.run("POST", "/nodes/n2/vzdump", {"vmid": "100", "settings": 1, "storage": "shared"})
+    await old.run("POST", "/nodes/n2/vzdump", {"vmid": "100", "storage": "shared"})
+    await old.run("POST", f"{old.vm(100)}/template")  # after its backup, so the restore gives a VM
+    await old.create(102, "n2", scsi0="local:0.001")
+    await old.run("POST", "/nodes/n2/vzdump", {"vmid": "102", "settings": 1, "storage": "shared"})
     request = {"keyfile": await old.call("POST", f"{PATH}/key"), "yes": 1}
     async with fresh_after(old) as new:
         with pytest.MonkeyPatch.context() as patch, pytest.raises(TaskFailed, match="not back: 100"):
@@ -367,6 +369,6 @@ async def test_a_further_run_finishes_a_template_and_a_waiting_id_is_not_offered
         assert not new.config(100).template
         await new.run("POST", f"{PATH}/restore", request)
         assert new.config(100).template and restore_marker.waiting_guests(new.store) == {101}
-        assert await new.call("GET", "/cluster/nextid") == "102"
+        assert await new.call("GET", "/cluster/nextid") == "103"
         await new.run("POST", f"{PATH}/release", {"forget": 1})
         assert await new.call("GET", "/cluster/nextid") == "101"

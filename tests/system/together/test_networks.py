@@ -62,7 +62,7 @@ async def test_a_guest_keeps_address_name_and_forward_and_a_clone_gets_its_own(
     await cluster.run("POST", "/nodes/n2/qemu", {"vmid": 100, "archive": backup["volid"], "force": 1})
     await cluster.run("POST", f"{vm}/clone", {"newid": 101, "name": "web", "full": 1})
     await cluster.run(
-        "POST", "/nodes/n2/qemu", {"vmid": 102, "archive": backup["volid"], "storage": "shared"}
+        "POST", "/nodes/n2/qemu", {"vmid": 102, "archive": backup["volid"], "storage": "shared", "unique": 0}
     )
     assert await guests(cluster) == {
         100: ("10.77.0.9", "web"),
