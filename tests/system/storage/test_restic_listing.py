@@ -36,6 +36,12 @@ class Vault:
     def note_file(self, name):
         [self.files[name]] = {*self.path.glob("snapshots/*")} - {*self.files.values()}
 
+    async def pin(self, day):
+        """Pins a backup, and returns the new files, the oldest first."""
+        await self.kind.annotate(volume(day), None, True)
+        new = {*self.path.glob("snapshots/*")} - {*self.files.values()}
+        return sorted(new, key=lambda file: file.stat().st_mtime_ns)
+
     async def back_up(self, day, **fields):
         await self.kind.begin(100, f"k{day}")
         tags = ",".join(data_tags(f"k{day}", volume(day).name))
@@ -109,8 +115,8 @@ async def test_a_repair_sets_the_file_aside_and_putting_it_back_brings_the_backu
 
 
 async def test_a_lost_pin_holds_every_backup_that_may_have_had_it(vault):
-    await vault.kind.annotate(volume(2), None, True)
-    vault.note_file("pin")
+    vault.files["pin"], twin = await vault.pin(2)
+    twin.unlink()
     vault.damage("pin")
     await vault.repair()
     assert await vault.listed() == [("record", True), ("record", False)]
@@ -120,12 +126,10 @@ async def test_a_lost_pin_holds_every_backup_that_may_have_had_it(vault):
     assert await vault.listed() == [(None, True)]
 
 
-@pytest.mark.xfail(strict=True, reason="without its newest record, the backup passes for one without a pin")
-async def test_a_backup_stays_if_the_file_with_its_pin_has_vanished(vault):
-    await vault.kind.annotate(volume(2), None, True)
-    vault.note_file("pin")
-    vault.files["pin"].unlink()
-    assert (None, False) not in await vault.listed()
+@pytest.mark.parametrize("index", [0, -1])
+async def test_a_backup_stays_pinned_if_a_file_with_its_pin_has_vanished(vault, index):
+    (await vault.pin(2))[index].unlink()
+    assert [is_pinned for _, is_pinned in await vault.listed()] == [True, True]
 
 
 async def test_a_repair_takes_a_damaged_file_from_the_cache(vault):

@@ -320,6 +320,9 @@ class ResticStorage(BackupStorage[Snapshot]):
         await self._add_record(
             _change_record(backup, notes=notes, protected=protected, settled=settled), wait_s=0
         )
+        if protected and not backup.state.protected:
+            # If a backup's last record vanishes, nothing shows it. So no pin is only in the last one.
+            await self._add_record(_change_record(await self._backup(volume), protected=True), LOCK_WAIT_S)
 
     async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
         await self._add_record(
