@@ -95,6 +95,8 @@ class Ledger:
         self.rescued_in = 0
         """The step of a rescue whose other nodes are still away. No older state expires."""
         self._now = Moment()
+        self._makers = defaultdict[tuple[int, str], set[str]](set)
+        """The job that has made each restore point, and those that may have taken it over."""
         self._released: set[Holding] = set()
         self._owed: dict[Holding, float] = {}
         """The holdings that stand in for one that has vanished, and until when they must stay."""
@@ -144,6 +146,7 @@ class Ledger:
         self._now = now
         for holding in listed:
             self.births.setdefault(holding.state, Birth(self.steps, now))
+            self._note_maker(holding)
         found = {*listed} | self._still_out_of_sight(listed)
         late = (each for each in found - self.holdings if each.kind == "restore-point")
         self._released |= {each for each in late if (each.job, each.node) in self._ended_jobs}
@@ -167,6 +170,14 @@ class Ledger:
         for of_this_step in (self._ended_jobs, self._replaced, self._prunings):
             of_this_step.clear()
         return findings
+
+    def _note_maker(self, point: Holding) -> None:
+        """A job with other rules only houses a point."""
+        if point.kind == "restore-point" and point.job:
+            makers = self._makers[point.state]
+            rules = [self.retention[job] for job in makers if job in self.retention]
+            if not rules or self.retention.get(point.job) in rules:
+                makers.add(point.job)
 
     def _still_out_of_sight(self, listed: Collection[Holding]) -> set[Holding]:
         seen = {(each.state, each.mark) for each in listed}
@@ -194,12 +205,18 @@ class Ledger:
 
     def _has_expired(self, point: Holding, found: Collection[Holding]) -> bool:
         """A point in the guest's disks may also join the replica of another job with the same rules."""
-        if point.kind != "restore-point" or (rules := self.retention.get(point.job)) is None:
+        if point.kind != "restore-point" or point.job not in self.retention:
             return False
-        points = [each for each in found if (each.kind, each.vmid) == (point.kind, point.vmid)]
-        jobs = [point.job] if point.node else [job for job, its in self.retention.items() if its == rules]
-        groups = ([each for each in points if each.job in (job, point.job)] for job in jobs)
-        return not all(self._is_kept(point, others, rules) for others in groups)
+        points = [each for each in found if each.job and (each.kind, each.vmid) == (point.kind, point.vmid)]
+        for maker in self._makers[point.state] & self.retention.keys():
+            rules = self.retention[maker]
+            for job in (
+                [maker] if point.node else [job for job, its in self.retention.items() if its == rules]
+            ):
+                others = [each for each in points if self._makers[each.state] & {job, maker}]
+                if not self._is_kept(point, others, rules):
+                    return True
+        return False
 
     def _is_kept(self, holding: Holding, others: Collection[Holding], rules: Rules) -> bool:
         births = [self.births[state] for state in {each.state for each in others} - {holding.state}]

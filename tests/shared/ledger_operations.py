@@ -285,7 +285,7 @@ class Operations(BackupOperations, Incidents):
     async def _free(self) -> None:
         """Try to free any volume. Kvorum must refuse that if an earlier state lies in it."""
         place = self._choose("node", [*self._nodes() * 3, ""])
-        volumes = self._reader.volumes[place]
+        volumes = self._reader.volumes.get(place, {})
         volume, node = self._choose("volume", sorted(volumes)), place or self._nodes()[0]
         route = "DELETE /nodes/{node}/storage/{storage}/content/{volume}"
         await self._do(route, node=node, storage=volume.partition(":")[0], volume=volume)

@@ -90,6 +90,16 @@ def test_a_point_that_has_moved_to_another_job_expires_by_that_job():
     assert findings([before], [after], [])
 
 
+def test_a_point_expires_by_its_makers_rules_in_the_replica_of_a_job_with_other_rules():
+    def other_job(count):
+        return lambda ledger: ledger.retention.update({"100-1": {"keep-last": count}})
+
+    made, housed = [point(1, "old")], [point(1, "old", job="100-1", node="n3")]
+    assert not findings(other_job(3), made, housed, [point(2, "new")])
+    assert findings(other_job(3), made, housed, [point(2, "new", job="100-1")])
+    assert findings(other_job(1), made, housed, [point(2, "new", job="100-1")], keeps=3)
+
+
 def test_the_old_disks_may_go_if_the_guest_has_taken_their_marks_along():
     moved = Holding(1, "disk", 100, "local:disk-0", "n2")
     assert not findings([DISK], [moved, SPARE], moved, [SPARE], [])
