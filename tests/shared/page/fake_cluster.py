@@ -225,7 +225,7 @@ async def join_tokens(request: web.Request) -> web.Response:
 
 async def make_token(request: web.Request) -> web.Response:
     world, form = request.app[WORLD], await request.post()
-    expires = int(time.time()) + 60 * int(str(form["minutes"]))
+    expires = int(time.time()) + 60 * int(str(form.get("minutes", 10)))
     world.join_tokens.append({"id": "a1b2c3", "by": "root@pam", "expires": expires, "state": "open"})
     return data({"id": "a1b2c3", "token": JOIN_TOKEN, "expires": expires, "hostname": "10.0.0.1"})
 

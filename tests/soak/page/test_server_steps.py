@@ -43,7 +43,7 @@ def test_the_first_steps_set_up_the_server_and_erase_only_a_typed_disk(
     expect(page.locator("section[aria-label='First steps']")).to_contain_text(
         "have room on local-lvm", timeout=15_000
     )
-    sent = {"on": "sdc", "type": "lvmthin", "serials": "S3", "erase": "1"}
+    sent = {"on": "sdc", "serials": "S3", "erase": "1"}
     assert ("POST", "/kvorum/nodes/pve/setup/storage", sent) in server.world.requests
 
 

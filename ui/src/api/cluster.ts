@@ -1,6 +1,7 @@
 /** The requests for the cluster itself: create, join, votes, QDevice, leave. */
 
 import { useQuery } from "@tanstack/react-query";
+import { withoutDefaults } from "../shell/values";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
@@ -60,7 +61,7 @@ export const fetchFingerprint = (hostname: string): Promise<string> =>
   call("GET", "/kvorum/cluster/fingerprint", { hostname });
 
 export const makeToken = (minutes: number): Promise<NewJoinToken> =>
-  callAndRefresh("POST", TOKENS_PATH, { minutes });
+  callAndRefresh("POST", TOKENS_PATH, withoutDefaults({ minutes }, { minutes: 10 }));
 export const revokeToken = (id: string) =>
   callAndRefresh("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
 

@@ -23,7 +23,7 @@ import { Failure, useAttempt } from "../shell/form";
 import { FormDialog } from "../shell/FormDialog";
 import { ListPanel, useChangeRefusal, useDialog } from "../shell/ListPanel";
 import { Facts } from "../shell/parts";
-import { filled, type Values } from "../shell/values";
+import { filled, withoutDefaults, type Values } from "../shell/values";
 import type { Cluster } from "../tree/model";
 import { linkOf } from "./model";
 
@@ -153,7 +153,9 @@ export function Registration({ directories, isFirst, onClose, onDone = onClose }
       ]}
       save={async ({ agreed, ...values }) => {
         if (agreed === "0") throw new Error(a.mustAgree);
-        await finished(registerAccount(filled({ ...chosen.values, ...values, tos_url: terms ?? "" })));
+        const account = filled({ ...chosen.values, ...values, tos_url: terms ?? "" });
+        const defaults = { name: "default", directory: directories[0]?.url ?? "" };
+        await finished(registerAccount(withoutDefaults(account, defaults)));
         afterClose.current = () => onDone(values.name ?? "");
       }}
       onClose={close}

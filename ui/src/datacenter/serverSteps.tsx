@@ -15,6 +15,7 @@ import { laterDialog } from "../shell/later";
 import { useDialog } from "../shell/ListPanel";
 import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
+import { withoutDefaults } from "../shell/values";
 import { useSession } from "../api/session";
 import { useTaskFocus } from "../tasks/focus";
 
@@ -167,7 +168,8 @@ function StorageDialog({ proposal: { node, sources, installed }, onStarted, onCl
           serials: disk.serial || disk.wwn,
           erase: Number(disk.holds.length > 0),
         };
-        return makeFirstStorage(node, { on, ...checks }).then(onStarted);
+        const settings = withoutDefaults({ on, ...checks }, { type: "lvmthin", erase: 0 });
+        return makeFirstStorage(node, settings).then(onStarted);
       }}
       onClose={onClose}
     />

@@ -25,7 +25,7 @@ test("each datastore and network gets what the form says", () => {
     manifest: "esx:a.vmx",
     storage: "fast",
     "format-map": "slow=qcow2",
-    "storage-map": "scsi0:0=fast,scsi0:1=slow",
+    "storage-map": "scsi0:1=slow",
     "bridge-map": "a%3Db%2C%20c=vmbr1:20",
   });
   expect(importParameters("esx:a.vmx", PLAN, { ...form, keepMacs: "0" }, formatOn).unique).toBe("1");

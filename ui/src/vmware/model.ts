@@ -51,11 +51,15 @@ export function importParameters(
     "format-map": isUniform
       ? ""
       : storages.flatMap((name) => (formatOn(name) ? `${name}=${formatOn(name)}` : [])).join(),
-    "storage-map": plan.disks.map(({ slot, datastore }) => `${slot}=${storageOf(datastore)}`).join(),
+    "storage-map": plan.disks
+      .filter(({ datastore }) => storageOf(datastore) !== mainStorage)
+      .map(({ slot, datastore }) => `${slot}=${storageOf(datastore)}`)
+      .join(),
     "bridge-map": networksOf([plan])
+      .filter((network) => bridgeOf(network) !== "vmbr0")
       .map((network) => `${encodeURIComponent(network)}=${bridgeOf(network)}`)
       .join(),
-    name: form.name ?? "",
+    name: form.name === plan.settings.name ? "" : (form.name ?? ""),
     unique: form.keepMacs === "1" ? "" : "1",
     virtio: form.virtio ?? "",
     start: form.start ?? "",
