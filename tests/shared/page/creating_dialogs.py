@@ -5,16 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from kvorum.node.setup.facts import Disk, Facts
+from kvorum.node.setup.proposal import propose
+
 VM, NOTIFY = "/nodes/n1/qemu/100", "/cluster/notifications"
 CONTAINER, OVA = "/nodes/n1/lxc/200", "local:import/shop.ova"
 ISO, TEMPLATE = "local:iso/setup.iso", "local:vztmpl/debian-13-standard_13.1-1_amd64.tar.zst"
 IMAGE, BACKUP = "local:vztmpl/app_1.tar", "local:backup/vzdump-qemu-900-2026_03_13-21_00_04.vma.zst"
+VMX = "local:import/web/web.vmx"
 READ_BACK = "Terraform reads it back, and would plan to remove a value that it has not sent"
 AS_BEFORE = "programs rely on Proxmox VE's default, and the page shows its proposal"
 DELETES = "the API deletes no backup unless it is asked to, and the page shows its rules"
 FROM_SERVER = "the page shows what the server proposes for the image and the node, for the user to edit"
 HARDWARE = "the API adds no hardware that the caller has not named, and the page shows its proposal"
 OPTIONS = "Terraform compares each option of a device, so the server adds none"
+STATUS, RESOURCES, INTERFACES = "/cluster/status", "/cluster/resources", "/nodes/n1/network"
 
 
 @dataclass(frozen=True)
@@ -29,7 +34,7 @@ class Dialog:
     call: str
     """The shortest call. Its parameters are those that the API requires, or that the user has chosen."""
     typed: Mapping[str, str | bool] = field(default_factory=dict)
-    """The user's input, by the id of the field."""
+    """The user's input, by the field's id or ``Label TEXT``. ``Button NAME`` leads to the next form."""
     differs: Mapping[str, str] = field(default_factory=dict)
     """The parameters in which the page must differ from the API, each with the reason.
 
@@ -37,6 +42,8 @@ class Dialog:
     """
     answers: Mapping[str, object] = field(default_factory=dict)
     """The test's own answers, by path, for what its cluster lacks."""
+    submit: str = ""
+    """The name of the button that creates, if it is not the form's own."""
 
 
 def _of(*keys: str) -> dict[str, str]:
@@ -72,6 +79,22 @@ def _on_disk(item: str, call: str, typed: Mapping[str, str | bool]) -> Dialog:
     )
 
 
+def _pci(vmid: int, *options: str) -> Dialog:
+    device = {"id": "0000:01:00.0", "class": "0x020000", "vendor": "0x8086", "device": "0x1533"}
+    return Dialog(
+        "hardware/HostDeviceDialog: setOptions",
+        f"guest/{vmid}/hardware",
+        ["Hardware > Add", "PCI device"],
+        f"/nodes/n1/qemu/{vmid}/config hostpci0=0000:01:00.0",
+        {"source": "0000:01:00.0"},
+        _options("hostpci0", *options),
+        {"/nodes/n1/hardware/pci": [device | {"iommugroup": 1}]},
+    )
+
+
+_BRIDGE = {"iface": "vmbr0", "type": "bridge", "active": 1, "address": "192.0.2.1", "cidr": "192.0.2.1/24"}
+_STICK = {"busnum": 1, "usbpath": "2", "class": 0, "vendid": "1234", "prodid": "5678"}
+_NEW_SERVER = Facts("n1", disks=[Disk("sdb", 1 << 40, "SSD", "S2")])
 _NEW_VM = _of("agent", "cores", "memory", "onboot", "ostype", "scsihw", "sockets") | dict.fromkeys(
     ("net0", "scsi0"), HARDWARE
 )
@@ -418,5 +441,76 @@ DIALOGS = {
         ["Add a directory mapping"],
         "/cluster/mapping/dir id=media map=node=n1,path=/srv",
         {"id": "media", "entry-0": "/srv"},
+    ),
+    "PCI device": _pci(100),
+    "PCI device on q35": _pci(101, "pcie"),
+    "shared directory": Dialog(
+        "hardware/HostDeviceDialog: setOptions",
+        "guest/100/hardware",
+        ["Hardware > Add", "Shared directory"],
+        f"{VM}/config virtiofs0=films",
+        {"source": "films"},
+    ),
+    "USB device": Dialog(
+        "hardware/UsbDialog: setOptions",
+        "guest/100/hardware",
+        ["Hardware > Add", "USB device"],
+        f"{VM}/config usb0=host=1234:5678",
+        {"usb": "1-2"},
+        answers={"/nodes/n1/hardware/usb": [_STICK]},
+    ),
+    "container's device": Dialog(
+        "container/DeviceForm: setOptions",
+        "guest/200/hardware",
+        ["Resources > Add", "Device"],
+        f"{CONTAINER}/config dev0=/dev/net/tun",
+        {"field-found": "/dev/net/tun"},
+        _options("dev0", "mode"),
+        {"/kvorum/nodes/n1/container-devices": ["/dev/net/tun"]},
+    ),
+    "ACME account": Dialog(
+        "certificates/Accounts: registerAccount",
+        "datacenter/certificates",
+        ["ACME accounts > Add"],
+        "/cluster/acme/account contact=a@example.org tos_url=https://ca.invalid/terms",
+        {"field-contact": "a@example.org", "Button Continue": True, "field-agreed": True},
+        answers={"/cluster/acme/meta": {"termsOfService": "https://ca.invalid/terms"}},  # no CA is asked
+    ),
+    "join token": Dialog(
+        "cluster/InformationDialog: makeToken",
+        "datacenter/cluster",
+        ["Join Information"],
+        "/kvorum/cluster/tokens",
+        submit="Create a join token",
+    ),
+    "VM from VMware": Dialog(
+        "vmware/ImportWizard: importVm",
+        "storage/n1/local",
+        ["/Import web", "Next"],
+        f"/kvorum/nodes/n1/qemu/102/import manifest={VMX} storage=local",  # 0.6's name for `source`
+        {"Label Storage for": "local", "field-bridge-VM%20Network": "vmbr0"},
+        {"format": "each command takes the storage's format, and an interrupted import must keep its own"},
+        {INTERFACES: [_BRIDGE]},
+    ),
+    "cluster": Dialog(
+        "cluster/CreateDialog: createCluster",
+        "datacenter/cluster",
+        ["Create Cluster"],
+        "/cluster/config clustername=home",
+        {"clustername": "home"},
+        {"link0": "the page shows an address also if the node's name has none, where the API refuses"},
+        {STATUS: [{"type": "node", "id": "node/n1", "name": "n1", "online": 1, "local": 1}]}
+        | {INTERFACES: [_BRIDGE]},
+    ),
+    "first storage": Dialog(
+        "datacenter/serverSteps: makeFirstStorage",
+        "datacenter/summary",
+        ["First steps > Make storage"],
+        "/kvorum/nodes/n1/setup/storage on=sdb",
+        {"field-typed": "sdb"},
+        answers={
+            RESOURCES: [{"type": "node", "id": "node/n1", "node": "n1", "status": "online"}],
+            "/kvorum/nodes/n1/setup": {"daemon": 1, "proposal": propose(_NEW_SERVER)},
+        },
     ),
 }

@@ -14,11 +14,24 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 import served_cluster
-from creating_dialogs import BACKUP, DIALOGS, IMAGE, ISO, OVA, TEMPLATE, Dialog
-from page_steps import go_to
+from creating_dialogs import (
+    BACKUP,
+    DIALOGS,
+    IMAGE,
+    INTERFACES,
+    ISO,
+    OVA,
+    RESOURCES,
+    STATUS,
+    TEMPLATE,
+    VMX,
+    Dialog,
+)
+from page_steps import go_to, press
 from plain_containers import image
 from playwright.sync_api import Browser, Page, Request, Route, expect
 from sample_appliance import write_ova
+from sample_vmware import write_vm
 from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes
 
@@ -29,6 +42,8 @@ _CHECKS = ("digest", "kvorum-guard", "kvorum-revert-failed", "check-connection",
 """These parameters can refuse a request, but don't change what it creates."""
 _DEVICE = re.compile(r"[a-z]+\d+")
 _ONLY_ASKS = re.compile("/access/ticket$|/ha/preview-")
+_KEPT = {STATUS, RESOURCES, INTERFACES}
+"""The page keeps these answers between dialogs, so it is loaded anew when the test changes them."""
 
 
 async def furnish(nodes: ThreeNodes) -> None:
@@ -41,8 +56,10 @@ async def furnish(nodes: ThreeNodes) -> None:
     await nodes.create(100, scsi0="local:0.001,format=qcow2")
     (ova := nodes["n1"].paths.state / "vz/import" / OVA.rpartition("/")[2]).parent.mkdir(exist_ok=True)
     write_ova(ova)
+    write_vm(ova.parent / VMX.partition("/")[2])
+    await nodes.call("POST", "/cluster/mapping/dir", {"id": "films", "map": f"node=n1,path={ova.parent}"})
     await nodes.call("POST", "/kvorum/cluster/networks", {"name": "inner"})
-    await nodes.create(101, scsi0="local:0.001", net0="virtio,bridge=inner")
+    await nodes.create(101, scsi0="local:0.001", net0="virtio,bridge=inner", machine="q35")
     await nodes.replicate(101, "n2")
     await nodes.store.write("nodes/n1/lxc/200.conf", "rootfs: local:200/vm-200-disk-0.raw,size=1G\n")
     await nodes.call("POST", "/cluster/ha/resources", {"sid": "vm:101", "state": "stopped"})
@@ -84,11 +101,12 @@ def window(browser: Browser) -> Iterator[Page]:
 
 def request_of(page: Page, dialog: Dialog) -> tuple[str, dict[str, str]]:
     """Opens, fills and submits a dialog. Returns the path and the parameters of its request."""
-    if page.get_by_role("dialog").count():  # left by a test that failed
-        page.reload()
+    is_outdated = _KEPT & {*ANSWERS, *dialog.answers}
     CAUGHT.clear()
     ANSWERS.clear()
     ANSWERS.update(dialog.answers)
+    if is_outdated or page.get_by_role("dialog").count():  # a test that failed leaves its dialog
+        page.reload()
     go_to(page, f"#/{dialog.view}")
     for region, _, name in (click.rpartition(" > ") for click in dialog.clicks):
         scope = page.get_by_role("region", name=region, exact=True) if region else page
@@ -97,6 +115,9 @@ def request_of(page: Page, dialog: Dialog) -> tuple[str, dict[str, str]]:
         found.or_(page.get_by_role("dialog").get_by_role("tab", name=wanted)).first.click()
     form = page.get_by_role("dialog")
     for id, value in dialog.typed.items():
+        if id.startswith("Button "):
+            press(page, id.removeprefix("Button "))
+            continue
         is_label = id.startswith("Label ")
         field = (
             form.get_by_label(re.compile(f"^{id[6:]}")).first if is_label else form.locator(f'[id="{id}"]')
@@ -107,7 +128,11 @@ def request_of(page: Page, dialog: Dialog) -> tuple[str, dict[str, str]]:
             field.select_option(value)
         else:
             field.fill(value)
-    submit = form.locator("button[type=submit]")
+    submit = (
+        form.get_by_role("button", name=dialog.submit)
+        if dialog.submit
+        else form.locator("button[type=submit]")
+    )
     while form.locator(".kv-steps").count() and submit.inner_text() == "Next":
         submit.click()
     expect(submit).not_to_have_text("Next", timeout=DEADLINE_S * 1000)  # an image is read first

@@ -27,13 +27,21 @@ NOT_COMPARED = {
         "guest/MoreDialogs: makeTemplate", "ha/Rescued: addJobLike", "ha/dialogs: addRule",
         "notifications/NotificationsTab: addMatcher", "problems/RemedyButton: createBridge",
     ],
-    "It needs what the test's cluster lacks: Corosync, a node's hardware, or an outside server.": [
-        "certificates/Accounts: registerAccount", "cluster/CreateDialog: createCluster",
-        "cluster/InformationDialog: makeToken", "datacenter/serverSteps: makeFirstStorage",
-        "hardware/HostDeviceDialog: setOptions", "hardware/UsbDialog: setOptions",
-        "vmware/ImportWizard: importVm",
-    ],
 }  # fmt: skip
+OTHER_POSTS = {
+    "It acts on what exists.": """
+        actOnMany adopt armHa checkProblems closeOpenings confirmNetwork confirmOff discardNetworkChanges
+        enableHaOn enrollEfiKeys goBack installUpdates joinCluster keepTrial leaveCluster migrate moveDisk
+        moveToVirtio power powerNode recoverFrom refreshLists refreshUpdates releaseCluster repairStorage
+        revertImage runJob runOn sendProblemsTo setMaintenance setOwnAddress setUpDevice setVotes
+        shutDownCluster sleepNode startUpdate steer syncNow unlockGuest updateImage wakeNode""",
+    "It fetches a file, a package or a certificate.": """
+        beginUpload download downloadTemplate fetchImage installCertificate installReader orderCertificate
+        pullImage renewCertificate uploadPackage""",
+    "It only asks, tests or logs in.": """
+        answerChallenge goToProvider logIn logInWith previewResource previewSettings previewStorage readFile
+        renew saveKeyFile startSelfTest testBackup testTarget""",
+}
 
 
 def callers() -> Iterator[str]:
@@ -43,6 +51,29 @@ def callers() -> Iterator[str]:
             for name in re.findall(r"(?:^|,)\s*(\w+)", names):
                 if CREATES.fullmatch(name):
                     yield f"{file.parent.name}/{file.stem}: {name}"
+
+
+def posting_functions() -> Iterator[str]:
+    """Yields the functions of ui/src/api that send a POST."""
+    for file in set(SOURCES.glob("api/*.ts")) - set(SOURCES.glob("api/*.*.ts")):
+        for definition in re.split(r"\n(?=[a-z])", file.read_text()):
+            name = re.match(r"(?:export )?(?:async )?(?:const|function) (\w+)", definition)
+            if name and '"POST"' in definition:
+                yield name[1]
+
+
+def test_no_name_hides_a_function_that_creates() -> None:
+    """The next test finds dialogs by their functions' names. Add a new one to CREATES, or to OTHER_POSTS."""
+    compared = {dialog.source.rpartition(" ")[2] for dialog in DIALOGS.values()}
+    others = {name for name in posting_functions() if not CREATES.fullmatch(name)} - compared
+    assert others == {name for names in OTHER_POSTS.values() for name in names.split()}
+
+
+def test_no_dialog_posts_by_itself() -> None:
+    files = (file for file in SOURCES.glob("*/*.ts*") if file.parent.name != "api")
+    assert {f"{file.parent.name}/{file.stem}" for file in files if '"POST"' in file.read_text()} == {
+        "console/socket"
+    }
 
 
 def test_each_creating_dialog_is_compared_or_has_a_reason() -> None:
