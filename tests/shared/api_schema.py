@@ -55,6 +55,8 @@ def request_faults(verb: str, path: str, fields: Iterable[tuple[str, str]]) -> l
     template = template_of(verb, path)
     if template is None:
         return [f"{verb} {path}: the API has no such method"]
+    if template == "/kvorum/nodes/{node}/qemu/{vmid}/import":  # the page uses the name that 0.6 knows too
+        fields = (("source" if name == "manifest" else name, text) for name, text in fields)
     form, given, faults = _form(verb, template), list(fields), []
     for name, text in given:
         families = (part for key, part in form.get("patternProperties", {}).items() if re.search(key, name))
