@@ -35,6 +35,7 @@ class Qemu:
         self.last_bitmaps: dict[str, object] = {}
         self.has_shut_down = asyncio.Event()
         self.trouble = ""
+        self.lack_of_room = ""
         self.lacks: dict[str, object] = {}
         self.responsive = asyncio.Event()
         self.responsive.set()

@@ -124,6 +124,14 @@ class Upgraded(ThreeNodes):
         """Returns the manifest's entries of a kind, or none if the release did not know that kind."""
         return self.manifest.get(kind, [])
 
+    async def check_setting(self, setting: dict[str, Any]) -> None:
+        """Assert that the API shows the values which the release has noted for a path."""
+        answer = await self.call("GET", setting["path"])
+        wanted = {key: str(value) for key, value in setting["values"].items()}
+        rows = answer if isinstance(answer, list) else [answer]
+        shown = [{key: archive.text(row.get(key)) for key in wanted} for row in rows]
+        assert wanted in shown, setting["path"]
+
     def is_container(self, vmid: int) -> bool:
         return "/lxc/" in self.store.guests()[str(vmid)]
 

@@ -46,6 +46,9 @@ async def test_saved_memory_repositories_and_containers_open_whole(
         await cluster["n3"].boot()
         await statistics_go_on(cluster)
         await saved_memory_is_loaded(cluster)
+        for setting in cluster.noted("settings"):
+            if "restic" in setting["path"]:
+                await cluster.check_setting(setting)
         await backups_restore(cluster)
         for container in cluster.noted("containers"):
             await container_is_whole(cluster, container)

@@ -65,7 +65,10 @@ BACKUP, REPLICATION = "vzdump: j{n}\n\tall 1\n", "local: {n}-0\n\ttarget n2\n"
 COMMENT = "\tcomment c{n}\n"
 CASES = {
     "add a storage": Case(
-        "storage.cfg", storages.create, {"type": "dir", "storage": "s{n}", "path": "/s{n}"}, after=STORAGE
+        "storage.cfg",
+        storages.create,
+        {"type": "dir", "storage": "s{n}", "path": "/s{n}", "disable": "1"},  # a test would create the folder
+        after="dir: s{n}\n",
     ),
     "change a storage": Case(
         "storage.cfg", storages.update, {"storage": "s{n}", "nodes": "n1"}, STORAGE, STORAGE + "\tnodes n1\n"
