@@ -48,16 +48,35 @@ async def current(monitor: Monitor, key: str) -> str:
 
 
 async def uncovered(monitor: Monitor, key: str) -> str:
-    """Like ``current``, but first removes the disk's switch. Raises ``StillInSync`` while it is in sync."""
+    """Like ``current``, for a command that changes or mirrors the disk. It first removes the disk's switch.
+
+    Raises ``StillInSync`` while the disk is in sync, and ``GuestError`` while it is inactive.
+    """
+    node = await _inserted(monitor, key)
+    if _is_inactive(node):  # QEMU would abort at a write to the image
+        raise GuestError(
+            f"{key} is inactive in QEMU, as during a migration or a hibernation; wait until that has ended, "
+            "or resume the VM, then try again"
+        )
     top = _inserted_in(await monitor.execute("query-block"), key)
     if top is None or not top["node-name"].startswith(_SWITCH):
-        return await current(monitor, key)
+        return str(node["node-name"])
     if Part.QUORUM + key in await query_nodes(monitor):
         raise StillInSync(f"{key} is still connected to its synchronous replica; try again")
     disk = str(top["node-name"]).removeprefix(_SWITCH)
     await monitor.execute("qom-set", set_drive_arguments(key, disk))
     await monitor.execute("blockdev-del", {"node-name": switch_name(disk)})
     return disk
+
+
+async def has_inactive_disk(monitor: Monitor) -> bool:
+    """Returns whether QEMU has given up a disk, or has not taken it yet, as in a migration."""
+    nodes = await query_nodes(monitor)
+    return any(_is_inactive(node) for name, node in nodes.items() if name.startswith(node_name("")))
+
+
+def _is_inactive(node: Mapping[str, Any]) -> bool:
+    return not node.get("active", True)  # QEMU tells this since 10.0
 
 
 async def add_switches(monitor: Monitor, keys: Collection[str]) -> dict[str, str]:

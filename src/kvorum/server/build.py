@@ -396,10 +396,11 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
         CLUSTER_FILES,
         _crashes(base),
         report_crash=base.report,
-        participants=lambda: [*participants(), points, arrivals, mounted, tracked],
+        participants=lambda: [inactive, *participants(), points, arrivals, mounted, tracked],
         runners=lambda: runners,
     )
     add(GuestManager, manager)
+    inactive = paused.InactiveDisks(manager)
     base.services.checks.add(
         paused.CHECK,
         partial(paused.problems, manager),
