@@ -17,6 +17,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import msgspec
+import node_qemu
 import plain_containers
 import pytest
 from built import add_participant
@@ -38,7 +39,7 @@ from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.vm import runner as vm_runner
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
-from kvorum.operations.snapshots import memory, quiesce
+from kvorum.operations.snapshots import quiesce
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.store import Rename
@@ -239,16 +240,10 @@ async def created(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         await running.stop("the guest has shut down")
         return True
 
-    async def save(self: memory.MemorySaver, path: Path) -> None:
-        await self._monitor.execute("stop")
-
     monkeypatch.setattr(client, "pack", held_up)
-    # The guest has no operating system that could boot or shut down, and saving memory needs QEMU 9.
+    # The guest has no operating system that could boot or shut down.
     monkeypatch.setattr(vm_runner, "switch_off", switch_off)
     monkeypatch.setattr(boot, "wait_for_boot", AsyncMock(return_value="it runs"))
-    monkeypatch.setattr(memory.MemorySaver, "save_until_paused", save)
-    monkeypatch.setattr(memory.MemorySaver, "finish", AsyncMock())
-    monkeypatch.setattr(memory, "load", AsyncMock())
     await guest.create()
     yield guest
     guest.may_pack.set()
@@ -630,7 +625,10 @@ def test_every_kind_has_a_way_to_run_for_each_of_its_origins() -> None:
         assert covered | {under_ha(pair) for pair in covered} == set(pairs)
 
 
-async def test_every_operation_runs_or_is_refused_and_leaves_nothing_behind(guest: Guest) -> None:
+async def test_every_operation_runs_or_is_refused_and_leaves_nothing_behind(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    node_qemu.use(monkeypatch, tmp_path)  # an older QEMU can't save memory
     await walk_all(guest, VM_WAYS)
 
 
