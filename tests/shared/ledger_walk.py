@@ -173,11 +173,13 @@ class LedgerWalk:
                 await self._step(Step(name, guest, rng.randrange(1 << 30)))
 
     async def _unrest(self) -> list[str]:
-        """Returns the tasks and operations that run, and the removals of jobs that could go on."""
+        """Returns the tasks and operations that run, and the jobs that are about to run or to be removed."""
         api, nodes = self._api, [node for node in self._site.nodes if node not in self._api.away]
         tasks = [row for node in nodes for row in await api.get(f"/nodes/{node}/tasks", source="active")]
         jobs = [job for job in await api.jobs() if job["target"] in nodes]
         runs = [job for job in jobs if "pid" in job]  # a job shows its last error until its run has ended
+        # A job runs once by itself, a moment after it has come to a node. No later step may overtake it.
+        runs += [job for job in jobs if not any(map(job.get, ("last_try", "disable", "remove_job")))]
         guests = ((vmid, node) for vmid in self._reader.guests for node in nodes)
         operations = [each for each in guests if not self._site.is_idle(each[1], each[0])]
         return [f"{row} goes on" for row in (*tasks, *runs, *self._site.removals(), *operations)]
