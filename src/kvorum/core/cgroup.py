@@ -1,4 +1,4 @@
-"""Kills or freezes all processes of a container or a lab machine at once, through its control group.
+"""Kills or freezes all processes of a guest or a lab machine at once, through its control group.
 
 This module uses only cgroup v2. Freezing needs Linux 5.2, and killing needs Linux 5.14. Neither needs a
 cgroup controller, so both also work on hosts that mount v2 next to v1. See the kernel's
@@ -11,10 +11,13 @@ import errno
 import os
 import select
 import time
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+CGROUPS = Path("/sys/fs/cgroup")
+"""Where an installed node has cgroup v2."""
 _FAST_FREEZE_S = 1.0
 """How many seconds to wait for a freeze before checking whether a process is stuck in the kernel."""
 _LOOK_AGAIN_S = 0.05
@@ -78,6 +81,11 @@ class Cgroup:
             return True
         return self._wait("frozen", int(frozen), deadline_s - _FAST_FREEZE_S)
 
+    def thaw(self) -> None:
+        """Let the processes go on, without waiting for that. Does nothing if the group no longer exists."""
+        with _unless_removed():
+            (self.path / "cgroup.freeze").write_text("0")
+
     def _all_threads_idle(self) -> bool:
         """Returns whether all threads in the group are idle, which means that none is in the state R.
 
@@ -93,12 +101,9 @@ class Cgroup:
 
     def wait_empty(self, deadline_s: float) -> bool:
         """Wait until the group and its child groups are empty. Returns whether that happened in time."""
-        try:
+        with _unless_removed():
             return self._wait("populated", 0, deadline_s)
-        except OSError as error:
-            if error.errno not in (errno.ENOENT, errno.ENODEV):
-                raise
-            return True  # only an empty group can be removed
+        return True  # only an empty group can be removed
 
     def remove(self) -> None:
         """Remove the group and its subgroups, if they exist. They must have no processes."""
@@ -137,3 +142,34 @@ class Cgroup:
                 if remaining_s <= 0:
                     return False
                 poll.poll(min(remaining_s, _LOOK_AGAIN_S) * 1000)
+
+
+def freeze_all(groups: Sequence[Cgroup], deadline_s: float) -> bool:
+    """Freeze several groups at once. Returns whether none of them can execute any more. Never raises.
+
+    A group that does not exist counts as frozen.
+    """
+    deadline = time.monotonic() + deadline_s
+    try:
+        for group in groups:
+            with _unless_removed():
+                (group.path / "cgroup.freeze").write_text("1")
+        for group in groups:
+            with _unless_removed():
+                # A thread that hangs in the kernel keeps "frozen 0". It freezes before it returns from there.
+                while not (group._wait("frozen", 1, 0.0) or group._all_threads_idle()):
+                    if time.monotonic() >= deadline:
+                        return False
+                    group._wait("frozen", 1, _LOOK_AGAIN_S)
+    except OSError:
+        return False
+    return True
+
+
+@contextmanager
+def _unless_removed() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENODEV):
+            raise

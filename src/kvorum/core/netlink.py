@@ -16,7 +16,7 @@ import os
 import socket
 import struct
 import sys
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 
 from kvorum.core import clock
 
@@ -61,15 +61,38 @@ async def events(protocol: int, groups: int) -> AsyncIterator[None]:
 
 def ask(link: socket.socket, type: int, payload: bytes, flags: int = ACK) -> Iterator[bytes]:
     """Yields the payload of each answer to a request with ``DUMP`` or ``ACK``."""
-    link.send(_HEADER.pack(_HEADER.size + len(payload), type, _REQUEST | flags, 0, 0) + payload)
+    link.send(_request(type, flags, payload))
     while True:
         for kind, answer in messages(link.recv(RECEIVE_BYTES)):
             if kind not in (_ERROR, _DONE):
                 yield answer
-            elif code := -struct.unpack_from("=i", answer)[0]:
-                raise OSError(code, os.strerror(code))
             else:
+                _check(answer)
                 return
+
+
+def tell(link: socket.socket, requests: Iterable[tuple[int, int, bytes]]) -> None:
+    """Send requests without ``ACK`` in one datagram, each as its type, its flags and its payload.
+
+    The kernel carries them out during the call, and answers only with errors.
+    """
+    link.setblocking(False)
+    link.send(b"".join(_request(*each) for each in requests))
+    answers = list[tuple[int, bytes]]()
+    with contextlib.suppress(BlockingIOError):
+        while datagram := link.recv(RECEIVE_BYTES):  # all of them, so that none is left for the next call
+            answers += messages(datagram)
+    for _, answer in answers:
+        _check(answer)
+
+
+def _request(type: int, flags: int, payload: bytes) -> bytes:
+    return _HEADER.pack(_HEADER.size + len(payload), type, _REQUEST | flags, 0, 0) + payload
+
+
+def _check(answer: bytes) -> None:
+    if code := -struct.unpack_from("=i", answer)[0]:
+        raise OSError(code, os.strerror(code))
 
 
 def request(protocol: int, type: int, payload: bytes, flags: int = ACK) -> list[bytes]:

@@ -84,6 +84,15 @@ class Paths(NamedTuple):
         return self.run / "pvedaemon.sock"
 
     @property
+    def ha_pauses(self) -> Path:
+        """The folder with the files of ``ha_pause``."""
+        return self.run / "ha-paused"
+
+    def ha_pause(self, vmid: int) -> Path:
+        """The file that exists while HA has paused a guest. A start must look for it inside its cgroup."""
+        return self.ha_pauses / str(vmid)
+
+    @property
     def replication_run(self) -> Path:
         """The keys and sockets of replication's transfers."""
         return self.run / "replication"

@@ -12,7 +12,7 @@ from kvorum.core.entry_checks import Named
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha.daemons import late_resets, records, waivers
+from kvorum.ha.daemons import late_resets, records, taken, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager import status_file
@@ -167,6 +167,7 @@ FILES = (
     ClusterFile(records.path("{node}")),
     ClusterFile(late_resets.path("{node}")),
     ClusterFile(waivers.path("{node}")),
+    ClusterFile(taken.path("{node}", "{vmid}")),
     ClusterFile(shutdown_record_path("{node}")),
     ClusterFile(failures.FILE, remove_guest=failures.without_guest),
 )

@@ -419,6 +419,8 @@ class Node(Host):
     """Whether the node is in the quorate partition, but is no ``member`` because its LRM does not run."""
     is_leaving: bool = False
     """Whether the node is shutting down or rebooting."""
+    has_grace: bool = False
+    """Whether the node does not count as lost yet, although it may be ``silent`` (see ``pause.Grace``)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,13 @@ class GuestManager:
         self.stuck: set[int] = set()
         """The killed guests whose remains wait for a failed local disk. Other nodes may start them."""
         self._records = Records(
-            self.registry, self._running, crashes, self.runner, self._is_migrating_away, self.stuck
+            self.registry,
+            self._running,
+            crashes,
+            self.runner,
+            self._is_migrating_away,
+            self.stuck,
+            self.gate.pause_of,
         )
         self._strays = StrayQemus(store)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
@@ -352,7 +358,8 @@ class GuestManager:
     async def _watch(self, guest: Running) -> WritesLost | None:
         """Wait until a guest ends, and clean up. A crash and lost writes go to the cluster's log."""
         runner = self.runner(guest.config.type)
-        if crash := await runner.until_ended(guest):
+        crash = await runner.until_ended(guest)
+        if crash and not self.gate.pause_of(guest.vmid):  # a frozen guest can only have been killed
             self.mark_crashed(guest.config, crash)
         reason = await runner.release(guest)
         if loss := WritesLost(guest.config.label, reason) if reason else None:

@@ -19,9 +19,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from kvorum.core.cgroup import CGROUPS, Cgroup
+from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.own_interfaces import is_vnet
+from kvorum.core.paths import Paths
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.vm_config import VmConfig
 from kvorum.network.links import tap
@@ -61,6 +64,11 @@ def guest_uid(vmid: int) -> int:
     same uid only if their VM ids differ by a multiple of 268,304,384.
     """
     return UID_BASE + vmid % UID_COUNT
+
+
+def scope_of(vmid: int) -> Cgroup:
+    """Returns the cgroup of a VM's QEMU and its helpers on an installed node."""
+    return Cgroup(CGROUPS / "qemu.slice" / f"{vmid}.scope")
 
 
 def _vmid_of(uid: int, cgroups: str) -> int:
@@ -243,7 +251,7 @@ class SystemHostResources(HostResources):
     async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests
 
-        scope = f"{config.vmid}.scope"
+        scope = scope_of(config.vmid).path.name
         await self._systemd.reset_failed(scope)
         properties = {
             "Slice": Variant("s", "qemu.slice"),
@@ -254,6 +262,11 @@ class SystemHostResources(HostResources):
         await self._systemd.start_scope(
             scope, pids, description=f"{config.label} ({config.name})", properties=properties
         )
+        # From now on, a pause of HA would freeze the VM. An earlier one has found no scope.
+        if Paths.system().ha_pause(config.vmid).exists():
+            raise GuestError(f"{config.label} can't start, because HA has paused it").meaning(
+                Failure.TRY_AGAIN
+            )
 
     async def lower_priority(self, pid: int, name: str) -> None:
         from dbus_fast import Variant

@@ -14,6 +14,7 @@ from kvorum.core.stopwatches import Stopwatches
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import waits_to_go_off
 from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
@@ -77,6 +78,7 @@ from kvorum.replication.transfer.target import Receiver
 from kvorum.server.activation import Base, Part, together
 from kvorum.server.components import FirstBorrower
 from kvorum.server.ha_guests import NodeGuests
+from kvorum.server.ha_pausable import PausableGuests
 from kvorum.storage.renames import Renames
 from kvorum.store import Severity
 
@@ -263,15 +265,17 @@ def ha(base: Base) -> Part:
         get(Failovers),
         get(DiskFailures),
     )
+    pause = GuestPause(store, base.paths, PausableGuests(get(GuestManager), base.paths))
     agent = GuestAgent(
         store,
         services.add(NodeGuests, guests),
         base.tasks,
         base.paths.run / LRM_SOCKET,
         get(Followers),
+        pause,
         cluster_log=log_event,
     )
-    base.participants.insert(0, services.add(GuestAgent, agent))
+    base.participants[:0] = [services.add(GuestAgent, agent), pause]
     return together(ha_service.running(agent, gaps), _loaded(get(Router)))
 
 

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.paths import Paths
 from kvorum.ha.daemons.early_feeding import EarlyFeeding
+from kvorum.ha.daemons.freezer import Freezer
+from kvorum.ha.daemons.muting import Muting
 from kvorum.systemd.descriptors import DescriptorStore
 
 if TYPE_CHECKING:
@@ -48,7 +50,8 @@ async def running(
 def main() -> None:
     """Run the daemon."""
     descriptors = DescriptorStore.of_service()
-    feeding = EarlyFeeding(descriptors.inherited, Paths.system().run)
+    freezer = Freezer(Paths.system(), Muting(descriptors))
+    feeding = EarlyFeeding(descriptors.inherited, Paths.system().run, freezer.proves)
     feeding.start()
     # Loaded now, because the store may be restarting too and the daemon would wait for it idly.
     import kvorum.ha.daemons.lrm  # noqa: F401

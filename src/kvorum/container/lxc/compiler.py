@@ -11,6 +11,7 @@ from kvorum.container.lxc import limits, raw_lines
 from kvorum.container.lxc.files import HEADER, Files
 from kvorum.container.lxc.limits import Node
 from kvorum.core.guest_errors import GuestConfigError
+from kvorum.core.paths import Paths
 from kvorum.guests.container_config import Card, ContainerConfig, Mount, RawLine, environment
 from kvorum.guests.container_config.mounts import ROOT
 from kvorum.network.links import veth
@@ -217,11 +218,13 @@ def _seccomp(config: ContainerConfig) -> str:
 def _hook(files: Files) -> str:
     """LXC does not reboot a container whose post-stop hook fails. Kvorum does, with the current settings.
 
-    The first process waits while the file ``held`` exists, but not for a daemon that has died.
+    The first process waits while the file ``held`` exists, but not for a daemon that has died. It never runs
+    if HA has paused the container. A later pause freezes the unit, in which this script runs.
     """
     return (
         'case "$1 ${LXC_TARGET-}" in\n'
         "start-host*)\n"
+        f"    [ ! -e {Paths.system().ha_pause(files.vmid)} ] || exit\n"
         f'    [ ! -e {files.held} ] || echo "$LXC_PID" >{files.held}\n'
         '    [ -z "${NOTIFY_SOCKET-}" ] || systemd-notify --ready || exit\n'
         f"    n=0; while [ -e {files.held} ] && [ $((n += 1)) -le 600 ]; do sleep 0.1; done ;;\n"

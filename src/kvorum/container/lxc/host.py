@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kvorum.container.lxc import limits
+from kvorum.core.cgroup import CGROUPS
 from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import IdMap, IdRange
 from kvorum.storage.host import programs
 
-CGROUPS = Path("/sys/fs/cgroup")
 _DEADLINE_S = 30.0
 _reserving = threading.Lock()
 

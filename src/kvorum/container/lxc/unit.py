@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING
 
 from kvorum.container.lxc import compiler, log, raw_lines
 from kvorum.container.lxc.files import Files
-from kvorum.container.lxc.host import CGROUPS
 from kvorum.container.start_checks import first_process
-from kvorum.core.cgroup import Cgroup
+from kvorum.core.cgroup import CGROUPS, Cgroup
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, StartFailed
 from kvorum.core.small_files import text_in
@@ -66,14 +65,19 @@ def _failure(config: ContainerConfig, reason: str) -> KvorumError:
     return raw_lines.blamed_in(config, reason) or StartFailed(f"{config.label} did not start: {reason}")
 
 
+def cgroup_of(vmid: int) -> Cgroup:
+    """Returns the cgroup of a container's unit."""
+    return Cgroup(CGROUPS / SLICE / f"pve-container-{vmid}.service")
+
+
 class Unit:
     """The unit of one container. It exists only while the container runs."""
 
     def __init__(self, systemd: Systemd, files: Files) -> None:
         self._systemd = systemd
         self._files = files
-        self.name = f"pve-container-{files.vmid}.service"
-        self.cgroup = Cgroup(CGROUPS / SLICE / self.name)
+        self.cgroup = cgroup_of(files.vmid)
+        self.name = self.cgroup.path.name
         self.payload = Cgroup(self.cgroup.path / compiler.PAYLOAD)
         """Has the container's processes and limits, without LXC's monitor."""
 

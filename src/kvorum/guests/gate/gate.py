@@ -77,6 +77,10 @@ class Participant:
         """Returns clauses that tell how a guest could start without its local disks."""
         return []
 
+    def pause_of(self, vmid: int) -> str:
+        """Returns why the participant has frozen a guest, or "". The gate then admits only a stop."""
+        return ""
+
 
 @dataclass(slots=True, eq=False)
 class _Job:
@@ -141,6 +145,10 @@ class Gate:
         """Returns the participants' clauses that tell how a guest could start without its local disks."""
         return [clause for one in self._participants() for clause in one.other_copies(vmid)]
 
+    def pause_of(self, vmid: int) -> str:
+        """Returns why a participant has frozen a guest, or ""."""
+        return next(filter(None, (one.pause_of(vmid) for one in self._participants())), "")
+
     async def started_by_others(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests among ``vmids`` that the host's boot must leave to a participant."""
         return frozenset[int]().union(*[await one.starts_at_boot(vmids) for one in self._participants()])
@@ -174,6 +182,9 @@ class Gate:
 
     def ask_participants(self, operation: Operation) -> None:
         """Raise ``KvorumError`` if the guest's type or a participant refuses the operation."""
+        # A frozen QEMU would carry a command out after its thaw, long after the operation has failed.
+        if operation.kind is not Kind.STOP and (pause := self.pause_of(operation.vmid)):
+            raise GuestLocked(f"{self._registry.label(operation.vmid)} is {pause}").meaning(Failure.TRY_AGAIN)
         try:
             if (type := self._registry.type_of(operation.vmid)) not in operation.kind.rules.types:
                 raise GuestError(

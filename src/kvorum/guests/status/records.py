@@ -27,6 +27,7 @@ class Records:
 
     ``running`` contains the guests that run on this node. The callback ``is_migrating_away`` returns
     whether a guest is migrating to another node. The guests in ``stuck`` count as stopped.
+    ``pause_of`` is ``Gate.pause_of``.
     """
 
     def __init__(
@@ -37,10 +38,12 @@ class Records:
         runner: Callable[[GuestType], Runner[Any, Any]],
         is_migrating_away: Callable[[int], bool],
         stuck: Container[int],
+        pause_of: Callable[[int], str],
     ) -> None:
         self._registry = registry
         self._running = running
         self._stuck = stuck
+        self._pause_of = pause_of
         self._crashes = crashes
         self._runner = runner
         self._is_migrating_away = is_migrating_away
@@ -134,7 +137,10 @@ class Records:
         if config_error:
             problem = "; ".join(filter(None, (config_error, record.problem)))
             record = msgspec.structs.replace(record, problem=problem)
-        return self._runner(guest.config.type).record(guest, record)
+        record = self._runner(guest.config.type).record(guest, record)
+        if record.status == "running" and (pause := self._pause_of(config.vmid)):
+            return msgspec.structs.replace(record, qmpstatus="paused", problem=pause)
+        return record
 
 
 def _switched_off(vmid: int, config: GuestConfig) -> GuestRecord:

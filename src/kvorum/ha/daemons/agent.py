@@ -32,6 +32,7 @@ from kvorum.ha import agent as decisions
 from kvorum.ha import closing
 from kvorum.ha.agent import Action, Agent, Job, Leaving
 from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, client
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import (
@@ -116,6 +117,7 @@ class GuestAgent(Participant):
         tasks: TaskRunner,
         socket: Path,
         followers: Followers,
+        pause: GuestPause,
         *,
         cluster_log: Callable[[str, Severity], None],
     ) -> None:
@@ -123,6 +125,7 @@ class GuestAgent(Participant):
         self._store, self._guests, self._tasks = store, guests, tasks
         self._cluster_log = cluster_log
         self._followers = followers
+        self._pause = pause
         self._failed: dict[str, FailedJob] = {}
         """The resources of this node whose latest job has failed."""
         self._facts = GuestFacts(store)
@@ -169,7 +172,9 @@ class GuestAgent(Participant):
 
         async def step() -> float | None:
             await self._step(link)
-            return RETRY_S if self._retry_at or self._starts.holds_back or self._is_going_down() else None
+            has_marks = self._pause.tidy_marks(self._jobs)
+            waits = self._retry_at or self._starts.holds_back or self._is_going_down() or has_marks
+            return RETRY_S if waits else None
 
         sources = [self._store.on_files("ha", "nodes"), self._store.on_published(closing.CLUSTER_KEY)]
         sources += [self._guests.changes, self._changed.watch]
@@ -181,6 +186,8 @@ class GuestAgent(Participant):
             if isinstance(message, Grant):
                 before, self._grant = self._grant, message
                 self._granted.notify()
+                if before.pause.paused != message.pause.paused:
+                    self._pause.announce()
                 if _with_new_expiry(before, message) != message:
                     self._changed.notify()
             elif isinstance(message, LogText):
@@ -219,7 +226,8 @@ class GuestAgent(Participant):
             self._released = False
         elif not self._released:
             self._released = decisions.may_disarm(running, final=bool(running) and self._is_final())
-        link.send(Need(needed, runs, self._version, frozen, may_disarm=self._released))
+        pausables = self._pause.listed(status, running, self._version)
+        link.send(Need(needed, runs, self._version, frozen, self._released, pausables))
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > clock.now()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant() or self._agent.has_waiver:
@@ -312,7 +320,7 @@ class GuestAgent(Participant):
             self._shutdowns[job.sid].set()  # an order to stop at once cuts the running shutdown short
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
-        if self._start_must_wait(job):
+        if self._start_must_wait(job) or self._pause.holds(vmid_of(job.sid)):
             self._retry_at[job.sid] = clock.now() + RETRY_S  # no event signals the operation's end
             return
         self._jobs[job.sid] = asyncio.create_task(self._carry_out(job, resources), name=f"HA: {job.sid}")
@@ -324,7 +332,9 @@ class GuestAgent(Participant):
         counting the stopped guest as a failed start.
         """
         vmid = vmid_of(job.sid)
-        return job.action is Action.START and (self._guests.busy(vmid) or vmid in self._guests.running())
+        if job.action is not Action.START:
+            return False
+        return self._guests.busy(vmid) or vmid in self._guests.running() or self._pause.holds(vmid)
 
     async def _carry_out(self, job: Job, resources: Mapping[str, Resource]) -> None:
         failed: FailedJob | None = FailedJob(Failure.TRY_AGAIN, "its task did not end")
@@ -468,6 +478,7 @@ class GuestAgent(Participant):
             queued=tuple(queued),
             behind={sid: behind[sid] for sid in queued if sid in behind},
             failed_disks=reports.truncate_disks(disks),
+            pause=self._grant.pause,
         )
         if (content := (report, clock.now() // TICK_S)) == self._last_report:
             return

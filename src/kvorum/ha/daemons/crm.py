@@ -28,7 +28,7 @@ from kvorum.core.memo import Memo
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, Source
 from kvorum.guests.registry import missing_folders
 from kvorum.ha import closing
-from kvorum.ha.daemons import late_resets, records, takeover, waivers, wire
+from kvorum.ha.daemons import late_resets, records, taken, takeover, waivers, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, client
@@ -36,6 +36,7 @@ from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing.ballots import Ballots
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.fencing.fencer import Judge
+from kvorum.ha.fencing.pause import Grace
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.crm import Owner, StoredState, Transaction, observe_node, write
 from kvorum.ha.manager.decisions import decide
@@ -102,6 +103,7 @@ class Crm:
         self._conflict_version: int | None = None
         """The store's version in the latest round whose decisions the store refused."""
         self._device = DeviceVote()
+        self._grace = Grace(clock())
 
     async def run(self) -> None:
         """Work until cancelled. An unexpected error ends the daemon, which then begins with a fresh state."""
@@ -162,6 +164,7 @@ class Crm:
     async def _watch_membership(self) -> None:
         async for membership in self._store.watch_membership():
             self._device.update_membership(membership, read_cluster(self._store).ballot, self._clock())
+            self._grace.apply_membership(membership.online, self._clock(), is_quorate=membership.quorate)
             self._changed.notify()
 
     async def _report(self) -> None:
@@ -316,6 +319,8 @@ class Crm:
         self._ballots.add(read_cluster(self._store).ballot)
         members = self._members()
         lrm_reports, now = reports.lrm_reports(self._store), self._clock()
+        # A round may begin before ``_watch_membership`` has seen the quorum's return.
+        self._grace.apply_membership(members, now, is_quorate=self._store.membership.quorate)
         nodes = {}
         for name in self._ballots.newest.votes:
             has_lrm = name in lrm_reports  # a node without an LRM gets no guests
@@ -330,6 +335,7 @@ class Crm:
                 mode=report.mode,
                 results=report.results,
                 powered_off=self._power.off.get(name, 0),
+                has_grace=self._grace.covers(name, now),
             )
             nodes[name] = replace(
                 node,
@@ -390,6 +396,9 @@ class Crm:
                 )
                 operations += replica_operations
                 expected.add(primary.path(vmid_of(decision.sid)))
+        operations += [
+            taken.mark(node, vmid_of(sid), transaction.move[sid]) for node, sid in sorted(transaction.marks)
+        ]
         operations += self._off_records(decisions)
         fenced = [each for each in decisions.takeovers if each.sid in configs and not each.is_damaged]
         operations += map(takeover.permit, fenced)

@@ -3,6 +3,7 @@
     guard = Guard(devices, descriptors, timing, paths.state, time.monotonic, resuming=False)
     guard.survey()                                      # repeatedly, to notice changes of the devices
     guard.protect(lease, needed=True, stored_s=0)       # repeatedly, while the node runs HA guests
+    guard.feed_paused()                                 # instead, while they are paused
     guard.release()                                     # when the node no longer needs a watchdog
 
 systemd holds the armed devices open. So the end of this process doesn't feed them, and the next process
@@ -23,8 +24,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvorum.ha.daemons.disk_check import DiskCheck
+from kvorum.ha.daemons.muting import watchdogs_among
 from kvorum.ha.daemons.watchdog import Watchdog, inherited_watchdog, open_watchdog
 from kvorum.ha.daemons.watchdog_devices import Devices, explain
+from kvorum.ha.fencing import pause
 from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.fencing.timing import FAST, Timing
 from kvorum.ha.fencing.watchdogs import (
@@ -71,6 +74,7 @@ class Guard:
         """Whether the node is being reset. The watchdogs are then neither fed nor disarmed."""
         self._plan, self._drivers = Plan(), list[Driver]()
         self._surveyed_at = self._closed_at = -math.inf
+        self._fed_at = -math.inf
         self._has_shortened = False
         self._inherit()
         self._left_armed = devices.possibly_armed() if resuming and not self.armed else set()
@@ -121,7 +125,7 @@ class Guard:
             if not self.armed:
                 self.disk.pause()  # the disk is not checked while the node waits for its lease
             elif lease is not None and self._is_overdue(lease):
-                self._reset_node("The lease has ended, and no watchdog has reset the node in time.")
+                self.reset_node("The lease has ended, and no watchdog has reset the node in time.")
             return
         if not self.armed and not needed:
             return
@@ -129,15 +133,27 @@ class Guard:
         if not self.armed and not self._arm(allowed_reset_s(lease.watchdog, self._usual, stored_s)):
             return
         if problem := self.disk.problem:
-            self._reset_node(problem)
+            self.reset_node(problem)
             return
         is_fed = self._feed()
         if not lease.holds(self._clock()):
             # The watchdog was just fed, so it might fire only after the guests have started on other nodes.
-            self._reset_node("The lease ended while this daemon was paused.")
+            self.reset_node("The lease ended while this daemon was paused.")
         elif not is_fed:
             self._left_armed = {driver.path for driver in self.armed}
             self._close_all(disarm=False)  # so that a later call can open the devices again
+
+    def pause_at(self, lease: Lease) -> float:
+        """Returns when the node must pause its guests, if the armed watchdogs are not fed before."""
+        return pause.begins_at(lease, self._fed_at, min(each.timeout for each in self.armed.values()))
+
+    def feed_paused(self) -> None:
+        """Feed the armed watchdogs without a lease. The caller has just proved the guests' pause."""
+        self.disk.start_if_due()
+        if problem := self.disk.problem:
+            self.reset_node(problem)
+        else:
+            self._feed()
 
     def release(self, reason: str = "this node runs no HA resource") -> None:
         """Disarm the watchdogs, and pause the system disk's write test."""
@@ -183,7 +199,7 @@ class Guard:
 
     def _inherit(self) -> None:
         """Take over the watchdogs that systemd has held open for this process."""
-        for path, descriptor in self._descriptors.inherited.items():
+        for path, descriptor in watchdogs_among(self._descriptors.inherited).items():
             try:
                 watchdog = inherited_watchdog(descriptor, round(self._usual.watchdog))
             except OSError as error:
@@ -232,6 +248,7 @@ class Guard:
             self._close(driver, disarm=not driver.armed)
 
     def _feed(self) -> bool:
+        self._fed_at = self._clock()
         is_fed = True
         for driver, watchdog in self.armed.items():
             try:
@@ -261,7 +278,8 @@ class Guard:
             log.error("systemd keeps the watchdog '%s' open until pve-ha-lrm restarts: %s", path, error)
         self._closed_at = self._clock()
 
-    def _reset_node(self, reason: str) -> None:
+    def reset_node(self, reason: str) -> None:
+        """Reset this node at once."""
         log.critical("resetting this node: %s", reason)
         self.is_resetting = True
         for watchdog in self.armed.values():

@@ -17,7 +17,7 @@ from kvorum.ha.status.reports import LateReset
 from kvorum.store import Delete, Expect, Operation, Store, Write
 
 DETOUR = "Some heartbeats of HA arrive only through Corosync, and not on UDP port 5414."
-PATIENT = "Its lease is longer for 'ha: timing=patient'."
+INHERITED = "It may still have a longer lease from before the restart of pve-ha-lrm."
 _UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
 """Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
 
@@ -37,8 +37,8 @@ def read(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
 
 
 def unwanted(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
-    """Returns the records that have another reason than the administrator's choice of the timing."""
-    return {node: late for node, late in read(store, nodes).items() if late.reason != PATIENT}
+    """Returns the records that have a cause to mend. An inherited lease ends by itself."""
+    return {node: late for node, late in read(store, nodes).items() if late.reason != INHERITED}
 
 
 class OwnRecord:

@@ -22,10 +22,11 @@ import msgspec
 from kvorum.core.error_codes import Cause
 from kvorum.core.reconciler import Reconciler
 from kvorum.ha.agent import Leaving
+from kvorum.ha.daemons.pausing import Pausables
 from kvorum.ha.daemons.wire import WireBeat
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.ha.status.reports import LISTENING, WatchdogReport
+from kvorum.ha.status.reports import LISTENING, PauseReport, WatchdogReport
 from kvorum.store import Store
 
 SOCKET = "ha-lrm.sock"
@@ -48,6 +49,7 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     """Whether the LRM may exit. ``agent.may_end`` decides this from the states of this node's resources."""
     may_disarm: bool = msgspec.field(default=True, name="final")
     """Whether the LRM may disarm the watchdog (``agent.may_disarm``). Matters only if no lease is needed."""
+    pausables: Pausables = Pausables()
 
 
 class Subscribe(msgspec.Struct, frozen=True, tag="subscribe"):
@@ -80,6 +82,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
 
     After each change of HA's files, even such a node gets a denial until the store has confirmed the change.
     """
+    pause: PauseReport = PauseReport()
 
 
 class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):

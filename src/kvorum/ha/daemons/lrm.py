@@ -5,8 +5,8 @@ the lease. Heartbeats normally go out once a second. They use every network link
 
 The lease protects a node that runs HA guests, or is about to:
 
-- This daemon feeds the watchdog only while the lease is valid (see ``guard``). If the lease ends, the node is
-  reset before its guests start elsewhere.
+- This daemon feeds the watchdog only while the lease is valid (see ``guard``), or while it has paused the HA
+  guests (see ``pausing``). Otherwise the node is reset before its guests start elsewhere.
 - pvedaemon needs a time-limited ``link.Grant`` from this daemon to start or stop HA guests.
 
 If other nodes leave in an orderly way, this node may disarm its watchdog instead (see
@@ -35,8 +35,9 @@ from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import late_resets, records, run_state, waivers, wire
-from kvorum.ha.daemons.cluster import Cluster, chosen_timing, ensure_key, is_patient, read_cluster
+from kvorum.ha.daemons.cluster import Cluster, chosen_timing, ensure_key, read_cluster
 from kvorum.ha.daemons.datagrams import Datagrams
+from kvorum.ha.daemons.freezer import Freezer
 from kvorum.ha.daemons.guard import SURVEY_S, Guard
 from kvorum.ha.daemons.lease_losses import LeaseLoss, LeaseLosses
 from kvorum.ha.daemons.leaving import LEAVE_S, detect_exit_reason
@@ -52,12 +53,15 @@ from kvorum.ha.daemons.link import (
     Subscribe,
 )
 from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.daemons.muting import Muting
+from kvorum.ha.daemons.pausing import Pausing
 from kvorum.ha.daemons.watchdog_devices import Devices
 from kvorum.ha.fencing import departure
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.fencing.detour import Detour
 from kvorum.ha.fencing.heartbeat import Beat, Going
 from kvorum.ha.fencing.jitter import Jitter
+from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.fencing.liveness import Liveness
 from kvorum.ha.fencing.timing import FAST, Timing, announced_timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
@@ -99,6 +103,10 @@ class Lrm:
         self._guard = Guard(
             devices, descriptors, self._timing, paths.state, clock, resuming=self._run.needs_lease
         )
+        self._pausing = Pausing(store, paths, Freezer(paths, Muting(descriptors)), self._timing, clock)
+        self._pause_timer: asyncio.TimerHandle | None = None
+        self._has_given_up = False
+        """Whether the paused guests have been killed for the node's shutdown, and nothing of them remains."""
         self._late_reset = late_resets.OwnRecord(store, self._run.watchdog)
         stored = self._late_reset.stored() or LateReset(0.0)
         self._detour = Detour(
@@ -151,6 +159,7 @@ class Lrm:
             self._ended = True
             for task in (*watching, *self._background.values()):
                 task.cancel()
+            self._cancel_pause_timer()
             self._datagrams.close()
             self._guard.leave_armed()
             await self._guard.disk.close()
@@ -233,6 +242,7 @@ class Lrm:
                     self._needs_lease, self._runs_guests = message.lease, message.runs_resources
                     self._may_exit, self._may_disarm = message.frozen, message.may_disarm
                     self._version, self._has_need = message.version, True
+                    self._pausing.apply(message.pausables)
                     self._protect()
                     self._send_grants()
                     self._changed.set()
@@ -252,7 +262,11 @@ class Lrm:
     def _needs_heartbeats(self) -> bool:
         """Returns whether heartbeats are needed: the cluster has HA resources, or this node needs a lease."""
         resources = self._store.read(RESOURCES)
-        if not self._released or (resources is not None and resources.data.strip()):
+        if (
+            not self._released
+            or self._pausing.is_active
+            or (resources is not None and resources.data.strip())
+        ):
             return True
         try:
             return bool(self._record.of(self._store.read(MANAGER_STATUS)).resources)
@@ -266,7 +280,6 @@ class Lrm:
         interval = FAST.interval if self._fast else self._timing.interval
         self._jitter.record_delay(self._clock(), liveness.lease.confirmed_beat_age(self._clock()) - interval)
         self._guard.survey()
-        self._detour.is_patient = is_patient(self._store)
         self._store_reset_time()
         self._choose_times(liveness)
         armed = self._guard.reset_s if self._guard.armed else None
@@ -280,9 +293,9 @@ class Lrm:
         if liveness.ballots.newest.device_votes:
             going_off = [node for node in members if self._store.read(departure.shutdown_record_path(node))]
             liveness.departures.apply_shutdowns(going_off, self._clock())
-        beat = liveness.beat(
-            self._clock(), idle=not self._runs_guests, timing=timing, armed=bool(self._guard.armed)
-        )
+        # Otherwise heartbeats without Corosync would keep the guests paused, and nobody would take them over.
+        is_idle = not self._runs_guests or self._pausing.is_whole
+        beat = liveness.beat(self._clock(), idle=is_idle, timing=timing, armed=bool(self._guard.armed))
         data = wire.encode(beat._replace(misses_datagrams=self._detour.misses_datagrams(self._clock())))
         self._datagrams.send(data, self._routes)
         self._run_in_background("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
@@ -298,7 +311,7 @@ class Lrm:
 
     def _note_loss(self, *, is_cut_off: bool) -> None:
         """Leave a note for the next boot while the watchdog is about to reset a node that is cut off."""
-        is_lost = is_cut_off and bool(self._guard.armed)
+        is_lost = is_cut_off and bool(self._guard.armed) and not self._pausing.is_whole
         if is_lost != self._losses.is_noted:
             links = len(read_cluster(self._store).links.get(self._store.node, ()))
             loss = LeaseLoss(self._run.boot, int(time.time()), links, chosen_timing(self._store))
@@ -327,7 +340,6 @@ class Lrm:
             self._run = run_state.begin(self._paths.state, self._paths.run)
         self._load_keys()
         self._guard.survey()
-        self._detour.is_patient = False
         if (stored := self._late_reset.stored()) is not None and stored.extension_s:
             self._store_reset_time()
         self._note_loss(is_cut_off=False)
@@ -427,27 +439,63 @@ class Lrm:
     @property
     def _released(self) -> bool:
         """Whether the watchdog may be disarmed, according to pvedaemon's last ``Need`` message."""
-        return self._may_disarm and (self._may_exit or not self._needs_lease)
+        return self._has_given_up or (self._may_disarm and (self._may_exit or not self._needs_lease))
 
     def _protect(self) -> None:
-        """Feed the watchdog while the lease is valid, or disarm the watchdog if no guest needs it."""
+        """Feed the watchdog while the lease or the pause lasts, or disarm it if no guest needs it."""
         self._progressed.set()
         if self._guard.is_resetting:
             return
         leavers, waiver = self._leavers(), self._waiver
-        if self._released:
-            self._guard.release()
-        elif departure.may_waive(
+        is_waived = departure.may_waive(
             must_disarm=bool(leavers), stored=waiver.stored, acknowledged=waiver.acknowledged
-        ):
+        )
+        lease = self._liveness.lease if self._liveness is not None and not self._ended else None
+        is_paused = self._pausing.is_active and not self._has_given_up
+        if self._released and not is_paused:
+            self._guard.release()
+        elif is_waived and not is_paused:
             self._guard.release(f"HA ends on {', '.join(leavers)}; this node's guests are unprotected")
+        elif lease is not None and self._proves_pause(lease):
+            self._guard.feed_paused()
         else:
-            lease = self._liveness.lease if self._liveness is not None and not self._ended else None
             needed = self._needs_lease and not leavers
             self._guard.protect(lease, needed=needed, stored_s=self._late_reset.acknowledged_s)
-            self._needs_lease |= self._guard.is_resetting
+        if self._liveness is not None and not (self._ended or self._guard.is_resetting):
+            self._settle_pause(self._liveness, is_unprotected=self._released or is_waived)
+        self._needs_lease |= self._guard.is_resetting
         if self._waiver_step() is not None and not self._ended:
             self._run_in_background("waiver", self._update_waiver)
+
+    def _proves_pause(self, lease: Lease) -> bool:
+        """Returns whether the guests are paused for lack of a lease. Pauses them when that is due."""
+        self._cancel_pause_timer()
+        if not self._guard.armed or lease.holds(self._clock()):
+            return False
+        due_at = self._guard.pause_at(lease)
+        if (left_s := due_at - self._clock()) > 0:  # the next heartbeat would come too late
+            self._pause_timer = asyncio.get_running_loop().call_later(left_s, self._on_pause_timer)
+        return self._pausing.proves(lease, due_at)
+
+    def _on_pause_timer(self) -> None:
+        self._protect()
+        self._send_grants()
+
+    def _cancel_pause_timer(self) -> None:
+        if self._pause_timer is not None:
+            self._pause_timer.cancel()
+
+    def _settle_pause(self, liveness: Liveness, *, is_unprotected: bool) -> None:
+        """End the pause as far as the store allows. ``is_unprotected`` says that no takeover can come."""
+
+        def is_final(version: int) -> bool:
+            version = max(version, self._version)
+            return liveness.is_final(version) if is_unprotected else liveness.may_act(self._clock(), version)
+
+        if reason := self._pausing.settle(is_final):
+            self._guard.reset_node(reason)
+        elif self._leaving in (Leaving.REBOOT, Leaving.POWER_OFF) and not liveness.lease.holds(self._clock()):
+            self._has_given_up |= self._pausing.give_up()  # frozen guests can't shut down
 
     def _leavers(self) -> list[str]:
         """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them."""
@@ -483,10 +531,9 @@ class Lrm:
         wanted = LateReset(guard.reset_s, reason) if (reason := guard.late_reason) else None
         if extension_s := self._detour.wanted_s(self._clock()):
             reset_s = max(guard.reset_s, self._timing.watchdog) + extension_s
-            is_long = extension_s >= self._timing.patient_extension
-            reasons = [reason, late_resets.PATIENT if is_long else ""]
-            reasons += [late_resets.DETOUR] if not is_long or self._detour.is_closed(self._clock()) else []
-            wanted = LateReset(reset_s, " ".join(filter(None, reasons)), extension_s)
+            # A lease of the daemon's previous run may be longer for a reason that this run does not know.
+            cause = late_resets.DETOUR if self._detour.was_closed else late_resets.INHERITED
+            wanted = LateReset(reset_s, f"{reason} {cause}".lstrip(), extension_s)
         if self._late_reset.needs_update(wanted, may_shorten=bool(guard.armed) or self._released):
             self._run_in_background("reset time", lambda: self._late_reset.update(wanted))
 
@@ -526,6 +573,7 @@ class Lrm:
             and bool(self._guard.armed)
             and not self._guard.is_resetting
             and self._guard.disk.has_succeeded
+            and not self._pausing.is_whole
         )
         ready = may_act and is_protected
         until = liveness.lease.until if ready and liveness is not None else 0.0
@@ -534,7 +582,7 @@ class Lrm:
         has_waiver = self._waiver.acknowledged and not self._guard.armed
         grant = Grant(
             until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog, has_waiver,
-            is_protected,
+            is_protected, self._pausing.report(),
         )  # fmt: skip
         for link in self._links - self._crm_links:
             link.send(grant)

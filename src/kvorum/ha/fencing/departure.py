@@ -95,7 +95,7 @@ class Departures:
         """Note the end of this node's lease. Call this before each heartbeat.
 
         A lease that outlasts all that a leaving node can have given was renewed without that node. So a
-        patient node need not stay disarmed for the whole length of its lease.
+        node with a long lease need not stay disarmed for the whole length of that lease.
         """
         for node, end in self._counts_until.items():
             if until > end:

@@ -1,12 +1,12 @@
-"""Lengthens the lease while heartbeats take the detour through the store, and for the patient timing.
+"""Lengthens the lease while heartbeats take the detour through the store.
 
     detour.receive_beat(beat, clock(), direct=False)
     store_extension(detour.wanted_s(clock()))                       # in the background
     timing = detour.lengthened(timing, acknowledged_s, clock())     # for each heartbeat
 
 When a node is lost, the store pauses until Corosync has formed a new membership. A lease that depends on the
-store, as with a closed UDP port, must outlast that pause, or all nodes are reset. A patient lease outlasts
-the reboot of a switch. The watchdog's timeout stays the same. Two rules keep a guest from running twice:
+store, as with a closed UDP port, must outlast that pause, or all nodes lose their leases. The watchdog's
+timeout stays the same. Two rules keep a guest from running twice:
 
 - A node uses an extension only after the store has acknowledged it. HA managers then wait that much longer.
 - The extension stays in the store until each reset that a longer heartbeat has announced is due.
@@ -24,6 +24,8 @@ MISSED = 3
 """A node's direct path counts as closed when this many heartbeats in a row came only through the store."""
 MEMORY_S = 30.0
 """How long the lease stays longer after the last sign of a closed path."""
+_SLOWEST_CLOCK = 12 / 11
+"""While chrony corrects a clock, the clock may run slow by a twelfth (``maxslewrate`` in chrony.conf(5))."""
 
 
 class Detour:
@@ -37,10 +39,8 @@ class Detour:
         ``lease_until`` is the end of the lease that the daemon's previous run has left.
         """
         if lease_until > now + usual.lease + stored_s:  # the record is damaged, or the store has gone back
-            stored_s = usual.patient_extension
+            stored_s = math.ceil((lease_until - now) * _SLOWEST_CLOCK)
             reset_s = usual.watchdog + stored_s
-        self.is_patient = False
-        """Whether the node shall use the patient timing. The caller sets it."""
         self.pause_s = 0.0
         """How long Corosync takes to give up a lost node. The caller sets it."""
         self._usual = usual
@@ -74,19 +74,20 @@ class Detour:
         """Returns the times for a heartbeat that is sent now."""
         if not (extension := min(acknowledged_s, self._needed_s(now))):
             return timing
-        usual = self._usual
-        drift = usual.patient_extension - usual.patience if extension >= usual.patient_extension else 0.0
-        timing = replace(timing, lease=usual.lease + extension - drift, margin=timing.margin + drift)
+        timing = replace(timing, lease=self._usual.lease + extension)
         self._used_s, self._used_until = self.wanted_s(now), max(self._used_until, now + timing.fenced)
         return timing
+
+    @property
+    def was_closed(self) -> bool:
+        """Whether a direct path has been closed at any time since the daemon's start."""
+        return self._closed_at > -math.inf
 
     def is_closed(self, now: float) -> bool:
         """Returns whether a direct path has been closed of late."""
         return bool(self.pause_s) and now - self._closed_at < MEMORY_S
 
     def _needed_s(self, now: float) -> float:
-        if self.is_patient:
-            return self._usual.patient_extension
         if not self.is_closed(now):
             return 0.0
         # An echo through the store takes up to three intervals, both before and after the pause. The usual

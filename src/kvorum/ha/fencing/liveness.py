@@ -213,7 +213,10 @@ class Liveness:
 
         If an acknowledgement is missing, ``question`` tells the daemon to send an empty transaction.
         """
+        return self.is_final(version) and self.lease.holds(now) and self._proven_gaps == self._gaps
+
+    def is_final(self, version: int) -> bool:
+        """Returns whether the store can no longer roll ``version`` back. If it can, ``question`` asks it."""
         if version > self._proven_version:
             self._version = version
-            return False
-        return self.lease.holds(now) and self._proven_gaps == self._gaps
+        return version <= self._proven_version

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass, replace
 
 
@@ -34,8 +33,6 @@ class Timing:
     In a simulated cluster (``ha.simulate``), a partition that receives the vote waits this long before it
     counts the vote. A real cluster computes its waiting time from corosync.conf instead.
     """
-    patience: float = 300.0
-    """By how much ``ha: timing=patient`` in datacenter.cfg lengthens the lease (see ``detour``)."""
 
     def __post_init__(self) -> None:
         if self.qdevice > self.watchdog + self.margin:
@@ -48,15 +45,6 @@ class Timing:
     def fenced(self) -> float:
         """The watchdog resets a node at most this long after the last heartbeat that renewed its lease."""
         return self.lease + self.watchdog + self.margin
-
-    @property
-    def patient_extension(self) -> float:
-        """How much longer a takeover waits for a patient node.
-
-        ``margin`` does not cover the drift of so long a lease. While chrony corrects a clock, the clock may
-        run slow by a twelfth (``maxslewrate`` in chrony.conf(5)).
-        """
-        return math.ceil(self.patience * 12 / 11)
 
     def wait_for(self, reset_s: float) -> float:
         """Returns ``fenced`` for a node whose watchdog takes ``reset_s``. It is never shorter than usual."""

@@ -61,6 +61,8 @@ class StoredState:
     """The nodes whose watchdog is not trusted. Their guests wait until the node is known to be off."""
     waivers: Mapping[str, int] = field(default_factory=dict)
     """The version of each node's waiver (see ``departure``)."""
+    marks: frozenset[tuple[str, str]] = frozenset()
+    """The node and the resource id of each takeover's mark. The manager only writes them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +88,10 @@ class Transaction:
     """New values for ``StoredState.late_resets``. Only a node itself writes its value, never the manager."""
     waivers: Mapping[str, int | None] = field(default_factory=dict)
     """``None`` writes a node's waiver, and a version deletes that version. Only the node itself does so."""
+    marks: frozenset[tuple[str, str]] = frozenset()
+    """The marks to write, each as a node and a resource id. The node may only have paused that guest."""
+    unmark: frozenset[tuple[str, str]] = frozenset()
+    """The marks to delete. Only the node itself does so."""
 
 
 EMPTY = Transaction()
@@ -102,6 +108,7 @@ def observe_node(
     mode: Mode = Mode.ACTIVE,
     results: Mapping[str, Result] | None = None,
     powered_off: int = 0,
+    has_grace: bool = False,
 ) -> Node:
     """Returns what the CRM knows about the node ``name``.
 
@@ -111,6 +118,7 @@ def observe_node(
     - ``mode`` and ``results`` come from the last report of the node's LRM.
     - ``powered_off`` is 0 unless a fence agent has switched the node off. An agent acts on a fencing
       record, which marks the node as lost. ``powered_off`` is then that record's version in the store.
+    - ``has_grace`` comes from ``pause.Grace``. A node that was lost before the outage gets none.
     """
     record = stored.records.get(name)
     off = record is not None and (
@@ -129,7 +137,16 @@ def observe_node(
         )
     )
     return Node(
-        name, False, silent, fenced, off, mode, results or {}, needs_agent=needs_agent, has_waiver=has_waiver
+        name,
+        member=False,
+        silent=silent,
+        fenced=fenced,
+        off=off,
+        mode=mode,
+        results=results or {},
+        needs_agent=needs_agent,
+        has_waiver=has_waiver,
+        has_grace=has_grace and record is None,
     )
 
 
@@ -153,4 +170,9 @@ def write(decisions: Decisions, nodes: Mapping[str, Node], stored: StoredState, 
         stored.status_version,
         {name: records[name].version for name in (*release, *sources) if name in records},
         {sid: stored.owners[sid].version for sid in moved if sid in stored.owners},
+        marks=frozenset(
+            (each.source, each.sid)
+            for each in decisions.takeovers
+            if each.source in nodes and each.target != each.source and not each.is_damaged
+        ),
     )

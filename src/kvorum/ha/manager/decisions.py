@@ -212,7 +212,7 @@ def _handle_off_order(round: Round, node: str) -> None:
     HA then recovers the node's guests on other nodes. This includes guests in the state ``freeze``, which HA
     otherwise leaves alone.
     """
-    if not round.lost(node):
+    if not round.is_silent(node):
         _refuse(round, f"Node {node} is not lost.")
         return
     round.confirmed_off.add(node)

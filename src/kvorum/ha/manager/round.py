@@ -161,8 +161,17 @@ class Round:
 
     def lost(self, node: str) -> bool:
         """Returns whether a node has been silent for so long that its guests must be recovered."""
+        return self.is_silent(node) and (not self.has_grace(node) or node in self.confirmed_off)
+
+    def is_silent(self, node: str) -> bool:
+        """Like ``lost``, but ignores a grace."""
         observed = self.facts.nodes.get(node)
         return observed is None or observed.silent
+
+    def has_grace(self, node: str) -> bool:
+        """Returns whether HA still waits for a node after an outage of the whole cluster."""
+        observed = self.facts.nodes.get(node)
+        return observed is not None and observed.has_grace
 
     def fenced(self, node: str) -> bool:
         """Returns whether all guests that HA protected on the node have certainly stopped."""

@@ -93,7 +93,8 @@ def _started(round: Round, sid: str, status: Status) -> None:
             round.change(sid, State.FENCE)
             return
         if round.nodes.get(status.node) is not NodeState.MAINTENANCE:
-            round.wait(sid, Cause.AWAY, f"Node {status.node} is not in the cluster at present.")
+            grace = " After an outage, HA waits a minute for it." if round.has_grace(status.node) else ""
+            round.wait(sid, Cause.AWAY, f"Node {status.node} is not in the cluster at present.{grace}")
             return
         if status.maintenance_node != status.node:
             status = round.amend(sid, maintenance_node=status.node, failed_moves=0, retry_at=0.0)

@@ -77,6 +77,29 @@ class WatchdogReport(msgspec.Struct, frozen=True):
     """Why the node can't arm a watchdog, and so can't run guests under HA (otherwise empty)."""
 
 
+class Outage(msgspec.Struct, frozen=True):
+    """A pause of a node's HA guests that has ended. The times are Unix seconds."""
+
+    lost_at: int
+    """When the node last had a majority before the pause."""
+    ended_at: int
+    resumed: tuple[str, ...] = ()
+    """The resources that have kept their memory."""
+    taken: tuple[str, ...] = ()
+    """The resources that the node has killed, because another node has taken them over."""
+
+
+class PauseReport(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a node does when it loses its majority (see ``fencing.pause``)."""
+
+    obstacle: str = ""
+    """Why the node would be reset instead of pausing its HA guests, as a sentence; otherwise empty."""
+    paused: tuple[str, ...] = ()
+    """The resources that are paused now."""
+    outage: Outage | None = None
+    """The latest pause since the start of pve-ha-lrm."""
+
+
 class LateReset(msgspec.Struct, frozen=True, omit_defaults=True):
     """Says that a node's watchdog resets it later than usual. The store keeps this record in a file."""
 
@@ -141,6 +164,8 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The resources whose local disk has failed (see ``truncate_disks``)."""
     behind: Mapping[str, str] = {}
     """The resource whose start or delay each of ``queued`` waits for, if there is one."""
+    pause: PauseReport | None = None
+    """``None`` if the node's version of Kvorum can't pause."""
 
 
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:

@@ -1,7 +1,7 @@
 """Records which lost nodes are known to run no guest, in the store's file ``ha/off/NODE``.
 
 The HA manager writes the record when an administrator confirms that a node is off, when a fence agent has
-switched it off, or when its watchdog has ended a guest. A node starts no guest without quorum, so the record
+switched it off, or when it has fenced a guest there. A node starts no guest without quorum, so the record
 stays true until the node is a member again. Every node then deletes it, and the node itself does so before it
 starts a guest.
 """

@@ -39,3 +39,12 @@ def first_version(view_number: int) -> int:
     uses one of their versions for other content. The result is below 2**53, which JSON's readers keep exact.
     """
     return view_number >> _VERSION_SHIFT
+
+
+def may_be_adopted(earlier_version: int, version: int) -> bool:
+    """Returns whether an adoption may lie between two versions of the store.
+
+    A million ordinary writes look the same.
+    """
+    shift = _NODE_BITS + _VIEW_BITS - _VERSION_SHIFT
+    return version >> shift != earlier_version >> shift
