@@ -470,12 +470,12 @@ class Lrm:
     def _proves_pause(self, lease: Lease) -> bool:
         """Returns whether the guests are paused for lack of a lease. Pauses them when that is due."""
         self._cancel_pause_timer()
-        if not self._guard.armed or lease.holds(self._clock()):
+        if not self._guard.armed:
             return False
         due_at = self._guard.pause_at(lease)
-        if (left_s := due_at - self._clock()) > 0:  # the next heartbeat would come too late
+        if 0 < (left_s := due_at - self._clock()) < self._timing.interval:  # before the next heartbeat
             self._pause_timer = asyncio.get_running_loop().call_later(left_s, self._on_pause_timer)
-        return self._pausing.proves(lease, due_at)
+        return not lease.holds(self._clock()) and self._pausing.proves(lease, due_at)
 
     def _on_pause_timer(self) -> None:
         self._protect()

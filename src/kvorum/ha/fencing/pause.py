@@ -26,8 +26,8 @@ LEAD_S = 2.0
 
 A QDevice's vote comes after the lease's end, so an earlier pause would hit the survivor of every failover.
 """
-IN_FLIGHT_S = 3.0
-"""How long a packet that has passed the mute's rules may still wait for ARP (three probes, see arp(7))."""
+IN_FLIGHT_S = 3.1
+"""A packet from before the mute may wait 3 s for ARP (see arp(7)). The rest is for the clocks' drift."""
 OUTAGE_S = 10.0
 """This long without quorum counts as an outage. The wait for a QDevice's vote is shorter."""
 GRACE_S = 60.0

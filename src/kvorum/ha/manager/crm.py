@@ -61,8 +61,8 @@ class StoredState:
     """The nodes whose watchdog is not trusted. Their guests wait until the node is known to be off."""
     waivers: Mapping[str, int] = field(default_factory=dict)
     """The version of each node's waiver (see ``departure``)."""
-    marks: frozenset[tuple[str, str]] = frozenset()
-    """The node and the resource id of each takeover's mark. The manager only writes them."""
+    marks: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """The version of each takeover's mark, by node and resource id. The manager does not read them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +90,8 @@ class Transaction:
     """``None`` writes a node's waiver, and a version deletes that version. Only the node itself does so."""
     marks: frozenset[tuple[str, str]] = frozenset()
     """The marks to write, each as a node and a resource id. The node may only have paused that guest."""
-    unmark: frozenset[tuple[str, str]] = frozenset()
-    """The marks to delete. Only the node itself does so."""
+    unmark: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """The marks to delete, with their versions. Only the node itself does so."""
 
 
 EMPTY = Transaction()

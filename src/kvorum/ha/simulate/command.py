@@ -72,9 +72,9 @@ def ha() -> None:
     help="With --faults, also shut nodes down and stop their HA daemons, alone or together.",
 )
 @click.option(
-    "--patient",
+    "--outages",
     is_flag=True,
-    help="With --faults, switch the patient timing on and off, and let the switch reboot.",
+    help="With --faults, let the switch reboot and links flap, while the nodes pause their guests.",
 )
 def simulate(
     file: Path | None,
@@ -88,7 +88,7 @@ def simulate(
     watchdogs: bool,
     obstacles: bool,
     shutdowns: bool,
-    patient: bool,
+    outages: bool,
 ) -> None:
     """Simulate random failures or the scenario in FILE. Print each event as a line of JSON.
 
@@ -102,7 +102,7 @@ def simulate(
     try:
         shape = Shape(
             nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas, watchdogs=watchdogs,
-            obstacles=obstacles, shutdowns=shutdowns, patient=patient,
+            obstacles=obstacles, shutdowns=shutdowns, pauses=outages,
         )  # fmt: skip
         world = walk(seed, hours * 3600, shape)
     except Violation as error:

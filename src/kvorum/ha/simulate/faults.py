@@ -13,6 +13,7 @@ from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.model import Disarm, Move, State
 from kvorum.ha.simulate.host import Exit, Host
+from kvorum.ha.simulate.store import View
 from kvorum.ha.simulate.walk import Shape, World
 
 PAUSES = (1.0, 4.0, 12.0, 45.0)
@@ -37,9 +38,8 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     faults += (closed_port, cut_off_and_forgotten) * 3 if shape.ports else ()
     faults = ORDERLY_ENDS if shape.calm else faults + (SHUTDOWN_FAULTS if shape.shutdowns else ())
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
-    if shape.patient:
-        faults += (changed_patience,) if shape.calm else PATIENCE_FAULTS
-        pauses = (*pauses, world.timing.patient_extension + max(pauses))
+    if shape.pauses and not shape.calm:
+        faults += OUTAGE_FAULTS
     while world.now < end:
         fault = rng.choice(faults)
         world.log_event("fault", what=fault.__name__.replace("_", " "))
@@ -47,6 +47,8 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
         world.run(rng.choice(pauses))
     if shape.shutdowns or shape.calm:
         world.run(SETTLE_SECONDS)
+    elif shape.pauses and rng.random() < 0.5:
+        cut_off_for_good(world, rng.choice(list(world.hosts.values())))
     return world
 
 
@@ -157,12 +159,8 @@ def cut_off_and_forgotten(world: World, host: Host) -> None:
 
 
 def _isolate(world: World, host: Host) -> None:
-    def move(side: int) -> None:
-        world.partition[host.name] = world.direct_partition[host.name] = side
-        world.reconnect()
-
-    move(2)
-    _later(world, partial(move, 0), 20, 60 + (2 * world.timing.patience if world.shape.patient else 0))
+    _connect(world, host.name, 2)
+    _later(world, partial(_connect, world, host.name, 0), 20, 60)
 
 
 def suspend(world: World, host: Host) -> None:
@@ -360,30 +358,89 @@ def changed_times(world: World, host: Host) -> None:
     host.wants_fast = not (host.wants_fast or world.shape.device)
 
 
-def changed_patience(world: World, host: Host) -> None:
-    """The patient timing is switched on or off. Each node learns that at another time."""
-    is_patient = not host.wants_patience
-    for other in world.hosts.values():
-        _later(world, partial(setattr, other, "wants_patience", is_patient), 0, world.rng.choice((1, 20)))
-
-
-def restart_without_patience(world: World, host: Host) -> None:
-    """The node's daemons restart, and no longer use the patient timing."""
-    host.wants_patience = False
-    restart_daemons(world, host)
+def _connect(world: World, name: str, side: int) -> None:
+    world.partition[name] = world.direct_partition[name] = side
+    world.reconnect()
 
 
 def switch_reboots(world: World, host: Host) -> None:
     """No node reaches any other, or the QDevice. The switch's ports return one after the other."""
-
-    def connect(name: str, side: int) -> None:
-        world.partition[name] = world.direct_partition[name] = side
-        world.reconnect()
-
-    off_s = world.rng.uniform(5, 1.2 * world.timing.patience)
+    off_s, spread = world.rng.uniform(5, 90), world.rng.choice((1, 15, 80))
     for number, name in enumerate(world.hosts, 1):
-        connect(name, -number)
-        _later(world, partial(connect, name, 0), off_s, off_s + 15)
+        _connect(world, name, -number)
+        _later(world, partial(_connect, world, name, 0), off_s, off_s + spread)
+
+
+def flapping_link(world: World, host: Host) -> None:
+    """The node's link goes down and up again, several times. Corosync may come back later than heartbeats."""
+    at = 0.0
+    for _ in range(world.rng.randint(2, 6)):
+        world.at(at, partial(_connect, world, host.name, -9))
+        at += world.rng.uniform(1, 20)
+        world.at(at, partial(world.direct_partition.__setitem__, host.name, 0))
+        at += world.rng.choice((0.0, 5.0))
+        world.at(at, partial(_connect, world, host.name, 0))
+        at += world.rng.uniform(0.5, 6)
+
+
+def stalls_before_the_pause(world: World, host: Host) -> None:
+    """The node is cut off, and its LRM hangs or is killed at about the time of the pause."""
+    _isolate(world, host)
+    _later(world, partial(world.rng.choice((pause_daemons, restart_daemons)), world, host), 4, 12)
+
+
+def cut_off_during_a_start(world: World, host: Host) -> None:
+    """A guest crashes, and its node is cut off while HA starts it again."""
+    guest_crash(world, host)
+    _later(world, partial(_isolate, world, host), 0, 2)
+
+
+def guests_return_to_a_paused_node(world: World, host: Host) -> None:
+    """The node is cut off. Then only Corosync returns, and an administrator moves its guests back."""
+    _isolate(world, host)
+    for sid in sorted(host.running):
+        order = ResourceOrder(sid, Move(State.RELOCATE, host.name))
+        for _ in range(8):
+            _later(world, partial(world.orders.append, order), 20, 64)
+
+
+def changed_obstacle(world: World, host: Host) -> None:
+    """A guest of the node gets or loses a device that a pause would not stop."""
+    host.can_pause = world.rng.random() < 0.7
+
+
+def resume_by_user(world: World, host: Host) -> None:
+    """A user tries to resume the node's guests."""
+    for sid in sorted(host.running):
+        host.pause.resume_by_user(sid)
+
+
+def cut_off_for_good(world: World, host: Host) -> None:
+    """The node is cut off, and is rescued later. This is the last fault of a walk."""
+    world.log_event("fault", what="cut off for good")
+    world.run(SETTLE_SECONDS)  # until the earlier faults have ended
+    _connect(world, host.name, -9)
+    world.run(world.rng.choice((10, 40)))
+    if host.pause.is_whole:
+        rescue(world, host)
+
+
+def rescue(world: World, host: Host) -> None:
+    """An administrator switches all other nodes off, and lets the node go on with its copy of the store."""
+    for other in world.hosts.values():
+        if other is not host:
+            world.power_off(other)
+    world.run(5)
+    world.is_rescued = True
+    if world.shape.replicas:
+        host.pause.outdated.clear()  # a local disk still matches the guest's memory
+    world.ignore_guests()
+    world.store.files = host.files()
+    world.store.form(View(frozenset({host.name}), True, world.now), {host.name: host.incarnation.boot})
+    world.run(4)
+    if host.pause.frozen & host.running and world.store.files.status.disarm is None:
+        world.fail(f"{host.name} is rescued, and its guests stay paused")
+    world.counts["rescued"] += 1
 
 
 FAULTS = (
@@ -409,11 +466,13 @@ FAULTS = (
 )
 ORDERLY_ENDS = (shutdown, shutdown_of_several, stop_services)
 SHUTDOWN_FAULTS = (*ORDERLY_ENDS, cut_off_while_others_leave) * 3
-PATIENCE_FAULTS = (
-    changed_patience,
-    changed_patience,
-    restart_without_patience,
+OUTAGE_FAULTS = (
     switch_reboots,
-    cut_off_and_forgotten,
+    flapping_link,
+    stalls_before_the_pause,
+    cut_off_during_a_start,
+    guests_return_to_a_paused_node,
+    changed_obstacle,
+    resume_by_user,
 ) * 2
 WATCHDOG_FAULTS = (killed_before_reset, cut_off_and_forgotten) * 2

@@ -14,6 +14,7 @@ from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.fencing.detour import Detour
 from kvorum.ha.fencing.heartbeat import Beat, Going, Incarnation
 from kvorum.ha.fencing.liveness import Liveness, Question
+from kvorum.ha.fencing.pause import Grace, begins_at
 from kvorum.ha.fencing.power import Power
 from kvorum.ha.fencing.timing import FAST, announced_timing
 from kvorum.ha.manager.crm import EMPTY, StoredState, Transaction, observe_node, write
@@ -21,6 +22,7 @@ from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result
 from kvorum.ha.simulate.disks import UNUSABLE_EVERY, Disks
+from kvorum.ha.simulate.pause import Pause
 from kvorum.ha.simulate.store import Answer, View
 from kvorum.ha.simulate.watchdog import MIXED, Equipment
 
@@ -34,6 +36,8 @@ START_SECONDS = (0.0, 0.0, 15.0)
 Each boot picks one limit at random, and then a random delay up to that limit. Corosync and the store start
 without a delay.
 """
+STALLS = 0.15
+"""The probability that a guest's start stalls for up to a minute before its cgroup exists."""
 
 
 @dataclass(slots=True)
@@ -70,6 +74,15 @@ class Host:
     power_of_others: Power = field(default_factory=Power)
     """Tracks the nodes that this node's CRM is switching off, or has switched off, with fence agents."""
     running: set[str] = field(default_factory=set)
+    starting: set[str] = field(default_factory=set)
+    """The guests whose start has passed the check of the grant, and then stalls."""
+    can_pause: bool = False
+    pause: Pause = field(init=False)
+    grace: Grace = field(init=False)
+    fed_at: float = 0.0
+    """When the running LRM last fed the watchdog, by the node's clock."""
+    has_given_up: bool = False
+    """Whether the LRM has killed the paused guests for the node's shutdown."""
     ballots: tuple[Ballot, ...] = ()
     """The ballots (distributions of votes) that the node has saved to disk."""
     inbox: list[Beat] = field(default_factory=list)
@@ -87,8 +100,6 @@ class Host:
     armed: bool = False
     wants_fast: bool = False
     """Whether the node uses the short timeouts (``timing.FAST``) if its watchdog allows them."""
-    wants_patience: bool = False
-    """Whether the node uses the patient timing. It outranks ``wants_fast``."""
     timeout: float = 0.0
     """The time from a feeding to the reset that the LRM counts with, in seconds."""
     real_timeout: float = 0.0
@@ -129,6 +140,9 @@ class Host:
     _confirming: bool = False
     _deciding: bool = False
 
+    def __post_init__(self) -> None:
+        self.pause = Pause(self)
+
     def clock(self) -> float:
         """Returns the node's monotonic time."""
         return (self.world.now - self.booted) * self.rate + 1000.0
@@ -145,8 +159,7 @@ class Host:
     @property
     def fast(self) -> bool:
         """Whether the node uses the short timeouts."""
-        wants_fast = self.wants_fast and not self.wants_patience
-        return wants_fast and not watchdogs.short_times_obstacle(self.plan.short_reset_s)
+        return self.wants_fast and not watchdogs.short_times_obstacle(self.plan.short_reset_s)
 
     @property
     def has_short_times(self) -> bool:
@@ -155,9 +168,10 @@ class Host:
 
     def guests_with_process(self) -> set[str]:
         """Returns the guests that have a process on this node, including guests paused for a migration."""
-        if not self.world.moving:
+        if not (self.world.moving or self.starting):
             return self.running
-        return self.running | {sid for sid, source in self.world.moving.items() if source == self.name}
+        moving = {sid for sid, source in self.world.moving.items() if source == self.name}
+        return self.running | self.starting | moving
 
     def boot(self) -> None:
         """Switch the node on."""
@@ -182,6 +196,8 @@ class Host:
         """Switch the node off without a warning."""
         self.power = self.armed = self.is_stopped = False
         self.running.clear()
+        self.starting.clear()
+        self.pause = Pause(self)
         self.stop_daemons()
 
     def begin_reboot(self) -> None:
@@ -225,7 +241,9 @@ class Host:
             self._crm_inputs
         ) = None
         self._asking = self._confirming = self._deciding = self._storing = False
-        self._waived = self._waiving = self.is_stopped = False
+        self._waived = self._waiving = self.is_stopped = self.has_given_up = False
+        self.grace = Grace(self.clock())
+        self.fed_at = 0.0
         reset_s, self.extension_s = self.files().late_resets.get(self.name, 0.0), 0.0
         self.stored_s = min(self._lease[1], max(0.0, reset_s - self._stored_extension_s))
         self.detour = Detour(
@@ -263,7 +281,10 @@ class Host:
         self._store_reset_time()
         armed = self.timeout if self.armed else None
         timing = announced_timing(self.world.timing, fast=self.fast, armed=armed, stored_s=self.stored_s)
-        view, idle = self.world.store.views[self.name], not self.guests_with_process()
+        view = self.world.store.views[self.name]
+        idle = not self.guests_with_process() or self.pause.is_whole
+        if view is not None:
+            self.grace.apply_membership(view.members, self.clock(), is_quorate=view.quorate)
         self._note_shutdowns(liveness, view.members if view is not None else frozenset())
         timing = self.detour.lengthened(timing, self.extension_s, self.clock())
         beat = liveness.beat(self.clock(), idle=idle, timing=timing, armed=self.armed)
@@ -275,6 +296,8 @@ class Host:
         if self.liveness is None:
             return
         self._manage(liveness)
+        if self.files().marks:
+            self.pause.tidy_marks()
         self._act(liveness, agent)
         question = liveness.question
         if question is not None and not self._asking:
@@ -307,7 +330,7 @@ class Host:
     # The lease and the watchdog
 
     def _guard(self, liveness: Liveness, agent: Agent) -> None:
-        """Feed the watchdog while the lease is valid, or disarm the watchdog if the node does not need it."""
+        """Feed the watchdog while the lease or the pause lasts, or disarm it if the node does not need it."""
         present, status = self.guests_with_process(), self.files().status
         ends = agent.leaving is not None and lrm.may_end(agent, status, present)
         needed = not ends and lrm.needs_lease(agent, status, present)
@@ -317,14 +340,21 @@ class Host:
             needed = True
             self._confirm(status)
         must_disarm = bool(liveness.endangered_by(self.clock())) or (exit is not None and exit.is_ending)
-        if not needed or departure.may_waive(
-            must_disarm=must_disarm, stored=stored, acknowledged=self._waived
-        ):
+        needed = needed and not self.has_given_up
+        is_waived = departure.may_waive(must_disarm=must_disarm, stored=stored, acknowledged=self._waived)
+        holds = liveness.lease.holds(self.clock())
+        if (is_waived or not needed) and (self.has_given_up or not self.pause.is_active):
             self.armed = False
-        elif liveness.lease.holds(self.clock()) and (self.armed or not must_disarm):
+        elif holds and (self.armed or (needed and not must_disarm)):
             self.feed()
+        elif self.armed and not holds:
+            self._pause_or_wait(liveness)
+        if self.power and self.pause.is_active:
+            self.pause.settle(liveness, is_unprotected=is_waived or not needed)
         if not self.power:
             return
+        if exit is not None and exit.reason is not Leaving.RESTART and not holds:
+            self.has_given_up |= self.pause.give_up()
         step = departure.waiver_step(
             stored=stored,
             acknowledged=self._waived,
@@ -336,6 +366,23 @@ class Host:
             self._change_waiver(step)
         if exit is not None:
             self._go_on_leaving(exit, liveness, is_free=not needed or not (self.armed or self._waived))
+
+    def _pause_or_wait(self, liveness: Liveness) -> None:
+        """Pause the guests when that is due, and feed the watchdog without a lease if they are paused."""
+        if self.can_pause and not self.pause.is_whole:
+            timeout = min(self.timeout, self.world.timing.watchdog)
+            left_s = begins_at(liveness.lease, self.fed_at, timeout) - self.clock()
+            if left_s <= 0:
+                self.pause.begin(liveness)
+            elif left_s < 1:
+                self.world.at(left_s + 0.01, partial(self._guard_again, liveness))
+        if self.pause.proves():
+            self._restart_timer()
+
+    def _guard_again(self, liveness: Liveness) -> None:
+        self.world.check_watchdog(self)
+        if self.power and not self.frozen and self.liveness is liveness and self.agent is not None:
+            self._guard(liveness, self.agent)
 
     def _change_waiver(self, step: departure.Step) -> None:
         writes, incarnation = step is departure.Step.WRITE, self.incarnation
@@ -366,7 +413,7 @@ class Host:
     def _store_reset_time(self) -> None:
         """Write the watchdog's reset time into the store if it is longer than usual, or else remove it."""
         wanted = self.plan.reset_s if self.plan.reset_s > self.world.timing.watchdog else 0.0
-        self.detour.pause_s, self.detour.is_patient = self.world.corosync.pause_s, self.wants_patience
+        self.detour.pause_s = self.world.corosync.pause_s
         extension = self.detour.wanted_s(self.clock())
         total = max(wanted, self.world.timing.watchdog) + extension if extension else wanted
         known = self.stored_s, self.extension_s, self.files().late_resets.get(self.name, 0.0)
@@ -412,11 +459,15 @@ class Host:
             if timeouts is None:
                 return
             self._set_timeout(short=timeouts is watchdogs.Timeouts.SHORT)
-        self.armed = self.is_open = True
-        self.resets_at = self.world.now + self.real_timeout
+        self._restart_timer()
         # Check the lease again, because the LRM may have been paused since its last check.
         if self.liveness is not None and not self.liveness.lease.holds(self.clock()):
             self.world.reset(self, "its lease ended while the LRM was paused")
+
+    def _restart_timer(self) -> None:
+        self.armed = self.is_open = True
+        self.fed_at = self.clock()
+        self.resets_at = self.world.now + self.real_timeout
 
     # The LRM
 
@@ -431,17 +482,21 @@ class Host:
         inputs = (files.version, frozenset(self.running), agent)
         if inputs == self._lrm_inputs or (self.exit is not None and self.world.now < self.exit.stops_at):
             return
-        if not (has_waiver or (self.armed and liveness.may_act(self.clock(), files.version))):
+        is_protected = self.armed and not self.pause.is_whole
+        if not (has_waiver or (is_protected and liveness.may_act(self.clock(), files.version))):
             return
         failed = self.world.disks.failed_on(self) if self.world.disks is not None else ()
         resources = self._resources(files)
         agent, jobs = lrm.plan(agent, files.status, resources, self.guests_with_process(), (), failed)
+        held = [job for job in jobs if self.pause.holds(job.sid) or job.sid in self.starting]
         for job in jobs:
-            agent = self._carry_out(job, agent, resources)
+            if job not in held:
+                agent = self._carry_out(job, agent, resources)
         self.agent = agent
         self.reports = (agent.mode, agent.results)
         waits = any(job.sid in self.running for job in jobs if job.target) or bool(agent.failures)
         waits |= any(job.gives_up for job in jobs)  # the next plan confirms the end
+        waits |= bool(held or self.starting)
         self._lrm_inputs = None if waits else (files.version, frozenset(self.running), agent)
 
     def _carry_out(self, job: Job, agent: Agent, resources: Mapping[str, Resource]) -> Agent:
@@ -451,7 +506,9 @@ class Host:
             return agent
         if job.action is not Action.STOP and disks is not None and disks.is_damaged(job.sid):
             return lrm.finish(agent, job, False, resources, damaged=job.action is Action.START)
-        if job.action is Action.START:
+        if job.action is Action.START and self.world.shape.pauses and self.world.rng.random() < STALLS:
+            self.stall(job.sid, self.world.rng.uniform(0, 60))
+        elif job.action is Action.START:
             self.world.start(self, job.sid)
         elif job.action is Action.STOP:
             self.world.counts["given_up"] += job.gives_up
@@ -468,6 +525,25 @@ class Host:
             self._migrate(job)
             return agent
         return lrm.finish(agent, job, True, resources)
+
+    def stall(self, sid: str, seconds: float) -> None:
+        """Let a start go on only after some time, whatever has happened meanwhile."""
+        boot = self.incarnation.boot
+        self.starting.add(sid)
+
+        def go_on() -> None:
+            self.world.check_watchdog(self)
+            if self.incarnation.boot != boot or sid not in self.starting:
+                return
+            if self.frozen:
+                self.world.at(1.0, go_on)
+                return
+            self.starting.remove(sid)
+            self.world.changed_at = self.world.now
+            if not self.pause.refuses_start(sid):
+                self.world.start(self, sid)
+
+        self.world.at(seconds, go_on)
 
     def _sees(self, node: str) -> bool:
         view = self.world.store.views[self.name]
@@ -502,8 +578,10 @@ class Host:
         def answered(committed: bool) -> None:
             if not self.power:
                 return
-            del self.world.moving[job.sid]
-            if runs and committed:
+            if self.world.moving.get(job.sid) != self.name:  # a pause has frozen the guest meanwhile
+                if committed or not runs:
+                    self.running.discard(job.sid)
+            elif self.world.moving.pop(job.sid) and runs and committed:
                 self.world.arrive(self, job.target, job.sid)
             elif runs:
                 self.world.start(self, job.sid)
@@ -582,7 +660,10 @@ class Host:
             mode=mode,
             results=results,
             powered_off=self.power_of_others.off.get(name, 0),
+            has_grace=self.grace.covers(name, now),
         )
+        if node.has_grace:
+            self.world.changed_at = self.world.now  # the time for the recovery begins at the grace's end
         return replace(node, is_leaving=True) if self.world.hosts[name].exit is not None else node
 
     def _switch_off_lost(self, files: StoredState) -> None:

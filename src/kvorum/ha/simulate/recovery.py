@@ -35,14 +35,14 @@ def check_recovery(world: World) -> None:
             members = view.members
     exits = [host.exit for host in world.hosts.values() if host.exit is not None]
     is_going = any(exit.stops_at or exit.lingers_since is not None for exit in exits)
-    is_going = is_going or any(host.is_stopped for host in world.hosts.values())
+    is_going = is_going or any(host.is_stopped or host.starting for host in world.hosts.values())
     if world.store.files.status.disarm is not None or world.orders or is_going:
         return
     if not members or any(len(world.hosts[name].ballots) > 1 for name in members):
         return  # no quorum, or an absent node does not know the latest votes yet
     world.counts["checked"] += 1
     _check_protection(world, members)
-    running = Counter(sid for host in world.hosts.values() for sid in host.running)
+    running = Counter(sid for host in world.hosts.values() for sid in host.running - host.pause.frozen)
     leaving = {name for name in members if (agent := world.hosts[name].agent) and agent.leaving}
     in_maintenance = members & world.store.files.status.maintenance
     targets = members - in_maintenance - leaving
@@ -87,5 +87,5 @@ def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:
     """
     host = world.hosts[node]
     is_reachable = any(world.reaches(host, world.hosts[name]) for name in members)
-    has_guests = bool(host.guests_with_process())
+    has_guests = bool(host.guests_with_process()) and not host.pause.is_whole
     return node not in members and is_reachable and has_guests and host.liveness is not None

@@ -30,6 +30,8 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
         return None
     if any(old not in (None, state.waivers.get(node)) for node, old in change.waivers.items()):
         return None
+    if any(state.marks.get(mark) != expected for mark, expected in change.unmark.items()):
+        return None
     if replace(change, status_version=None, record_versions={}) == EMPTY:
         return state
     records = {node: record for node, record in state.records.items() if node not in change.release}
@@ -44,6 +46,9 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
         kept = {node: old for node, old in state.waivers.items() if node not in change.waivers}
         written = {node: version for node, old in change.waivers.items() if old is None}
         changed = replace(changed, waivers=kept | written)
+    if change.marks or change.unmark:
+        marks = {mark: old for mark, old in state.marks.items() if mark not in change.unmark}
+        changed = replace(changed, marks=marks | dict.fromkeys(sorted(change.marks), version))
     if change.status is not None:
         changed = replace(changed, status=change.status, status_version=version)
     return changed

@@ -4,8 +4,8 @@
     world.run(600)
 
 ``run`` raises ``Violation`` as soon as a guest runs on two nodes, a guest that could run stays off, or a
-node is reset needlessly. Three other modules take part: ``faults`` injects the failures, ``corosync`` decides
-which nodes are members, and ``recovery`` checks that guests restart in time.
+node is reset needlessly. Other modules take part: ``faults`` injects the failures, ``corosync`` decides which
+nodes are members, ``pause`` checks paused guests, and ``recovery`` checks that guests restart in time.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from kvorum.ha.fencing.heartbeat import Beat
 from kvorum.ha.fencing.timing import FAST, Timing
 from kvorum.ha.manager.crm import Owner, StoredState, Transaction
 from kvorum.ha.manager.orders import Order
-from kvorum.ha.model import Resource
+from kvorum.ha.model import Request, Resource
 from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.host import Exit, Host
@@ -79,8 +79,8 @@ class Shape:
     """Whether nodes and their HA daemons also end in an orderly way, alone or together."""
     ports: bool = False
     """Whether firewalls drop the heartbeats' datagrams now and then."""
-    patient: bool = False
-    """Whether the nodes begin with the patient timing, and change their timing now and then."""
+    pauses: bool = False
+    """Whether the nodes can pause their guests, and the switch reboots. Otherwise they are always reset."""
     calm: bool = False
     """Whether nothing else happens than these orderly ends. Every reset is then a ``Violation``."""
 
@@ -104,7 +104,8 @@ class World:
         )
         self.hosts = {name: Host(name, self, rate=1 + rng.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
-            host.wants_fast, host.wants_patience = shape.fast and not shape.device, shape.patient
+            host.wants_fast = shape.fast and not shape.device
+            host.can_pause = shape.pauses
         self.partition = dict.fromkeys(names, 0)
         """Each node's partition number in Corosync's network.
 
@@ -124,6 +125,8 @@ class World:
         """
         self.changed_at = 0.0
         """The time of the last failure or repair."""
+        self.is_rescued = False
+        """Whether an administrator has switched all nodes but one off, and has given that one quorum."""
         self.disks = Disks(self, list(owners.items())) if shape.replicas else None
         if self.disks is not None:
             self.store.on_commit = self.disks.committed
@@ -156,7 +159,8 @@ class World:
             self.now, _, action = heapq.heappop(self._queue)
             action()
         self.now = end
-        check_recovery(self)
+        if not self.is_rescued:
+            check_recovery(self)
 
     def log_event(self, kind: str, **facts: object) -> None:
         """Record an event."""
@@ -249,12 +253,16 @@ class World:
             resources = {sid: replace(r, fit=self.obstacles.fit(sid, r.node)) for sid, r in resources.items()}
         return resources
 
+    def ignore_guests(self) -> None:
+        """Let HA ignore all guests, as a rescue does."""
+        self.resources = {sid: replace(r, request=Request.IGNORED) for sid, r in self.resources.items()}
+        self._owners = {}
+
     def start(self, host: Host, sid: str) -> None:
         """Start a guest on ``host``. Raises ``Violation`` if the guest is already running or migrating."""
         for other in self.hosts.values():
             self.check_watchdog(other)
-            if sid in other.running:
-                raise Violation(self, f"{sid} starts on {host.name} and runs on {other.name}")
+            other.pause.check_start_elsewhere(sid, host.name)
         if sid in self.moving:
             raise Violation(self, f"{sid} starts on {host.name} while {self.moving[sid]} migrates it")
         if self.disks is not None:
@@ -267,14 +275,15 @@ class World:
 
     def arrive(self, source: Host, target: str, sid: str) -> None:
         """Let a migrated guest run on its target, if the target is reachable and has a lease."""
-        if self.ready(target) and self.reaches(source, self.hosts[target]):
-            self.start(self.hosts[target], sid)
+        host = self.hosts[target]
+        if self.ready(target) and self.reaches(source, host) and not host.pause.refuses_start(sid):
+            self.start(host, sid)
 
     def ready(self, node: str) -> bool:
         """Returns whether a node may run guests now."""
         host = self.hosts[node]
         self.check_watchdog(host)
-        works = host.power and not host.frozen and host.armed and host.liveness is not None
+        works = host.power and not host.frozen and host.armed and not host.pause.is_whole
         return works and host.liveness is not None and host.liveness.lease.holds(host.clock())
 
     # Failures
