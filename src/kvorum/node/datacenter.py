@@ -20,6 +20,8 @@ PUBLIC_OPTIONS = frozenset({"console", "consent-text", "description", "keyboard"
 NEXT_ID = (100, 1_000_000)
 RETIRED_OPTION = "api-quirks"
 """Only nodes with Kvorum 0.6 obey this option. Its line stays in the file until the last one is upgraded."""
+_RETIRED_TIMING = ("timing", "patient")
+"""The same holds for this property of the option ``ha``."""
 
 _TRANSPORT = {"type": "secure|insecure", "network": "CIDR"}
 _LIMIT = "number"
@@ -41,7 +43,7 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
         None,
         {
             "shutdown_policy": "freeze|failover|conditional|migrate",
-            "timing": "usual|fast|patient",
+            "timing": "usual|fast",
             "max_replica_age": "seconds",
         },
     ),
@@ -146,6 +148,26 @@ def merged(key: str, stored: str, given: str) -> str:
     return property_string.render(kept | property_string.parse(given, default))
 
 
+def without_retired_timing(text: str) -> str:
+    """Returns the value of the option ``ha`` without ``timing=patient``. Any other value stays as it is."""
+    try:
+        properties = property_string.parse(text, None)
+    except ValueError:
+        return text
+    kept = dict(each for each in properties.items() if each != _RETIRED_TIMING)
+    return text if kept == properties else property_string.render(kept)
+
+
+def _in_force(file: OptionsFile) -> dict[str, str]:
+    """Returns the options without what only nodes with Kvorum 0.6 obey."""
+    values = {key: value for key, value in file.values.items() if key != RETIRED_OPTION}
+    if values.get("ha"):
+        values["ha"] = without_retired_timing(values["ha"])
+        if not values["ha"]:
+            del values["ha"]
+    return values
+
+
 def _emptied(text: str) -> list[str]:
     pairs = (part.partition("=") for part in text.split(","))
     return [name.strip() for name, equals, value in pairs if equals and not value.strip()]
@@ -171,9 +193,7 @@ def problems(text: str) -> tuple[Problem, ...]:
     file = OptionsFile.parse(text)
     errors, line_numbers, speller = list(file.problems), file.line_numbers, Speller()
     known_keys = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
-    for key, value in file.values.items():
-        if key == RETIRED_OPTION:
-            continue
+    for key, value in _in_force(file).items():
         cause = ""
         if key not in known_keys:
             similar = speller.similar(key, known_keys)
@@ -244,9 +264,7 @@ def api_options(file: OptionsFile) -> dict[str, object]:
     unparsable values stay text.
     """
     result: dict[str, object] = {}
-    for key, text in file.values.items():
-        if key == RETIRED_OPTION:
-            continue
+    for key, text in _in_force(file).items():
         result[key] = text
         if key == "registered-tags":
             result[key] = [tag for tag in re.split(r"[;,\s]+", text) if tag]

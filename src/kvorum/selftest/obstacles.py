@@ -17,7 +17,7 @@ from kvorum.core.guest_types import named
 from kvorum.guests.fit import local_disks
 from kvorum.guests.registry import containers
 from kvorum.guests.selftest_ids import is_selftest
-from kvorum.ha.daemons.cluster import lease_timing
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import Mode, vmid_of
 from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
 from kvorum.ha.outlook.node_loss import survivors
@@ -65,7 +65,7 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
         names = ", ".join(each.node for each in others.resets)
         found.append(f"Without {node}, HA would also reset {names}. Run on every node: {ENABLE}")
     elif situation.armed - {node} and (configuration := configuration_of(store)):
-        found += late_qdevice_warnings(configuration, lease_timing(store))
+        found += late_qdevice_warnings(configuration, Timing())
     if node == store.node:
         found.append(f"{node} can't watch its own failure. Start this test on another node.")
     if not has_ha(store):

@@ -15,6 +15,7 @@ from kvorum.upgrade import (
     failovers,
     firewall_defaults,
     intent_logs,
+    patient_timing,
     realm_verify,
     state_files,
     zone_peers,
@@ -55,4 +56,5 @@ STORE_STEPS = (
     StoreStep(firewall_defaults.last_changes, returns_in=(DEFAULTS_FILE,), after_last_node=True),
     StoreStep(zone_peers.changes, returns_in=(zone_peers.FILE,)),
     StoreStep(api_quirks.changes, returns_in=(api_quirks.FILE,), after_last_node=True),
+    StoreStep(patient_timing.changes, returns_in=(patient_timing.FILE,), after_last_node=True),
 )

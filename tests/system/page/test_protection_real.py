@@ -13,12 +13,10 @@ import pytest
 import served_cluster
 from guest_steps import act, visit
 from page_steps import open_section, press
-from playwright.sync_api import Browser, Page, Route, expect
+from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
 from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes, until
-
-from kvorum.ha.daemons import late_resets
 
 pytestmark = pytest.mark.timeout(400)
 LONG_MS = DEADLINE_S * 1000
@@ -98,37 +96,6 @@ def test_one_vm_is_protected_with_the_defaults_and_another_is_started_from_its_r
     expect(history).to_contain_text(
         re.compile(r"VM 100 was switched to its replica on n[12]"), timeout=LONG_MS
     )
-
-
-def test_with_one_link_the_dialog_offers_the_patient_timing(root: Page, cluster: ServedCluster) -> None:
-    def with_one_link(route: Route) -> None:  # nodes in one process have no Corosync
-        answer = route.fetch().json()
-        quorum = {**(answer["data"] or {}), "cautions": [{"kind": "one-link", "sentence": ""}]}
-        route.fulfill(json={"data": quorum})
-
-    def record() -> object:
-        return late_resets.read(nodes["n1"].store, ["n3"])
-
-    nodes, dialog = cluster.nodes, root.get_by_role("dialog")
-    cluster.run(nodes.call("PUT", "/cluster/options", {"ha": "shutdown_policy=freeze"}))
-    root.route("**/kvorum/quorum", with_one_link)
-    root.reload()
-    open_section(root, "Protection")
-    root.get_by_role("button", name="Protect 100 web").click()
-    choice = dialog.get_by_label("If the router or switch reboots")
-    expect(choice).to_have_value("usual", timeout=LONG_MS)
-    choice.select_option("cable")
-    expect(dialog).to_contain_text("pvecm link add")
-    choice.select_option("patient")
-    expect(dialog).to_contain_text("synchronous replica pause")
-    press(root, "Protect")
-    expect(dialog.get_by_role("status")).to_contain_text("If n3 fails: 100 web starts on", timeout=LONG_MS)
-    options = cluster.run(nodes.call("GET", "/cluster/options"))
-    assert options["ha"] == {"shutdown_policy": "freeze", "timing": "patient"}
-    cluster.run(until(record))
-    rows = cluster.run(nodes.call("GET", "/cluster/ha/status/current"))
-    assert [row["kvorum-patience"] for row in rows if row["type"] == "fencing"] == [300]
-    assert not [row for row in rows if "kvorum-trouble" in row]
 
 
 def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(

@@ -141,10 +141,3 @@ def test_without_quorum_the_status_gives_the_reason_and_its_remedy() -> None:
     reason = "waiting for n2; start them, or, if they are lost permanently, run: pvecm adopt"
     quorum = overview(replace(FACTS, quorate=False, quorum_reason=reason))[0]
     assert quorum["status"] == "No quorum!" and str(quorum["kvorum-trouble"]).endswith("pvecm adopt")
-
-
-def test_the_fencing_row_says_whether_the_patient_timing_applies() -> None:
-    def fencing(facts: Facts) -> Row:
-        return next(row for row in overview(facts) if row["type"] == "fencing")
-
-    assert fencing(replace(FACTS, is_patient=True)) == {**fencing(FACTS), "kvorum-patience": 300}

@@ -17,7 +17,7 @@ from kvorum.ha.model import Mode
 from kvorum.ha.settings.config import FENCING, RESOURCES
 from kvorum.ha.status import problems
 from kvorum.ha.status.problems import fence_problems, reset_problems, watchdog_problems
-from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode
+from kvorum.ha.status.reports import LRM, LateReset, LrmReport, WatchdogReport, encode
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'
 
@@ -55,6 +55,13 @@ async def test_a_slow_watchdog_is_listed_with_the_wait_and_its_reason() -> None:
     assert "HA waits 17 s" in problem.message
 
 
+@pytest.mark.parametrize("reason", [late_resets.INHERITED, "Its lease is longer for 'ha: timing=patient'."])
+async def test_a_long_lease_during_the_upgrade_is_no_problem(reason: str) -> None:
+    store = await reporting()
+    await store.write(late_resets.path("n1"), msgspec.json.encode(LateReset(333.0, reason, 328.0)))
+    assert await watchdog_problems(store) == [] and late_resets.unwanted(store, ["n1"]) == {}
+
+
 async def reset_node(folder: Path, links: int, options: str, timing: str, age_s: float = 0.0) -> MemoryStore:
     loss = lease_losses.LeaseLoss(1, int(time.time() - age_s), links, timing)
     (folder / lease_losses.RESET).write_bytes(msgspec.json.encode(loss))
@@ -68,24 +75,20 @@ def use_links(monkeypatch: pytest.MonkeyPatch, links: int) -> None:
     monkeypatch.setattr(problems, "read_cluster", lambda store: cluster)
 
 
-@pytest.mark.parametrize(
-    ("links", "timing", "cause"),
-    [(1, "fast", "timing-link"), (2, "usual", "timing"), (1, "patient", "link"), (2, "patient", "")],
-)
+@pytest.mark.parametrize(("links", "cause"), [(1, "link"), (2, "")])
 async def test_a_reset_names_the_remedies_that_are_left(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, links: int, timing: str, cause: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, links: int, cause: str
 ) -> None:
     use_links(monkeypatch, links)
-    store = await reset_node(tmp_path, links, f"shutdown_policy=migrate,timing={timing}", timing)
+    store = await reset_node(tmp_path, links, "shutdown_policy=migrate,timing=fast", "fast")
     (problem,) = await reset_problems(store, tmp_path)
-    assert "lost contact" in problem.message and problem.values["cause"] == cause
-    assert ("--ha timing=patient." in problem.remedy) == ("timing" in cause)
-    assert ("pvecm link add" in problem.remedy) == ("link" in cause)
+    assert "could not pause" in problem.message and problem.values["cause"] == cause
+    assert ("pvecm link add" in problem.remedy) == bool(cause)
 
 
 @pytest.mark.parametrize(
     ("links", "options", "age_s"),
-    [(2, "", 0), (1, "timing=patient", 0), (1, "timing=usual", 0), (1, "", problems.RESET_SHOWN_S + 5)],
+    [(2, "", 0), (1, "timing=usual", 0), (1, "", problems.RESET_SHOWN_S + 5)],
 )
 async def test_a_reset_leaves_the_list_with_a_choice_or_with_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, links: int, options: str, age_s: float

@@ -193,10 +193,16 @@ async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:
     assert "se@cret" in str(await datacenter.read_options(admin, NoParameters()))
 
 
-async def test_the_patient_timing_can_be_chosen() -> None:
+async def test_the_timing_that_only_0_6_obeys_is_refused_but_a_stored_one_stays_and_is_no_error() -> None:
+    with pytest.raises(ValueError, match="not one of usual, fast"):
+        Options(ha="timing=patient")
     ctx = context()
-    await datacenter.set_options(ctx, Options(ha="timing=patient"))
-    assert (await datacenter.read_options(ctx, NoParameters()))["ha"] == {"timing": "patient"}
+    await ctx.store.write("datacenter.cfg", "ha: timing=patient\n")
+    assert await datacenter.read_options(ctx, NoParameters()) == {}
+    await datacenter.set_options(ctx, Options(ha="shutdown_policy=freeze"))
+    assert (await datacenter.read_options(ctx, NoParameters()))["ha"] == {"shutdown_policy": "freeze"}
+    file = ctx.store.read("datacenter.cfg")
+    assert file is not None and "timing=patient" in file.text and not problems(file.text)
 
 
 async def test_the_option_that_only_0_6_obeys_stays_in_the_file_and_is_no_error() -> None:
@@ -231,7 +237,7 @@ async def test_a_change_of_one_property_keeps_the_others() -> None:
         await datacenter.set_options(ctx, Options.model_validate(changes))
         return (await datacenter.read_options(ctx, NoParameters())).get(next(iter(changes)))
 
-    assert await after(ha="timing=patient") == {"max_replica_age": "60", "timing": "patient"}
+    assert await after(ha="timing=usual") == {"max_replica_age": "60", "timing": "usual"}
     assert await after(ha="timing=,shutdown_policy=freeze") == {
         "max_replica_age": "60",
         "shutdown_policy": "freeze",

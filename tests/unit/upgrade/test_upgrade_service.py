@@ -206,3 +206,23 @@ async def test_a_new_realm_without_verify_keeps_its_meaning_through_a_restart(
         await until(lambda: verify_of(store)[0], on=[store.watch], within_s=60)
     async with Upgrade.begin(store, tmp_path).running():
         assert verify_of(store) == [verify, verify, None, "0"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("ha: shutdown_policy=freeze,timing=patient\n", "ha: shutdown_policy=freeze\n"),
+        ("ha: timing=patient\nkeyboard: de\n", "keyboard: de\n"),
+        ("ha: timing=fast\n", "ha: timing=fast\n"),
+        ("ha: patient\n", "ha: patient\n"),
+    ],
+)
+async def test_the_patient_timing_stays_until_the_last_node_is_upgraded(store, tmp_path, before, after):
+    await set_release(store, is_upgraded=False)
+    upgrade = Upgrade.begin(store, tmp_path)
+    await store.write("datacenter.cfg", before)
+    await upgrade.migrate_store()
+    assert store.read("datacenter.cfg").text == before
+    await set_release(store, is_upgraded=True)
+    await upgrade.migrate_store()  # as a restore of the settings does
+    assert store.read("datacenter.cfg").text == after

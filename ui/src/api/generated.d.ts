@@ -734,7 +734,6 @@ export interface Answers {
       failback?: 0 | 1;
       comment?: string;
       "kvorum-state"?: string;
-      "kvorum-patience"?: number;
       "kvorum-watchdog"?: "active" | "standby" | "released";
       "kvorum-trouble"?: string;
       "kvorum-error"?: string;

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { HaRow, HaRule } from "../api/ha";
 import { en } from "../i18n/en";
-import type { Guest, Node } from "../tree/model";
+import type { Guest } from "../tree/model";
 import {
   byPriority,
   outcomeText,
@@ -13,8 +13,6 @@ import {
   stateLabel,
   waitReason,
   awaitsConfirmation,
-  armedNodes,
-  withoutQuorumText,
 } from "./model";
 
 const NODES = [
@@ -234,12 +232,4 @@ test("a guest's outcome is shown with its cause", () => {
     "starts on n2: no other node has enough free memory",
   );
   expect(outcomeText({ vmid: 100, cause: "news" }, en)).toBe("stays off: news");
-});
-
-test("without quorum, a patient node is said to wait before its reset", () => {
-  const nodes = [{ name: "n1", state: "online", guests: [] } as unknown as Node];
-  const lrm: HaRow = { type: "lrm", node: "n1", status: "", timestamp: 1, "kvorum-watchdog": "active" };
-  const fencing: HaRow = { type: "fencing", node: "n1", status: "armed", "kvorum-patience": 300 };
-  expect(withoutQuorumText(armedNodes([lrm], nodes), en)).not.toContain("five minutes");
-  expect(withoutQuorumText(armedNodes([lrm, fencing], nodes), en)).toContain("five minutes");
 });

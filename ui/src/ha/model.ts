@@ -196,15 +196,14 @@ export function awaitsConfirmation({ state, node, fencing, waits }: ManagedGuest
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
 }
 
-/** With the patient timing, a node is reset only after minutes without quorum. */
-export type ArmedNode = Node & { isPatient?: true };
+export type ArmedNode = Node;
 
 /**
  * Returns the online nodes that their watchdogs reset when they lose quorum.
  * Without HA's status, these are the nodes on which HA runs a guest.
  */
 export function armedNodes(rows: readonly HaRow[] | undefined, nodes: readonly Node[]): ArmedNode[] {
-  const armed = nodes.filter(({ name, state, guests }) => {
+  return nodes.filter(({ name, state, guests }) => {
     if (state === "offline") return false;
     const report = rows?.find(
       (row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined,
@@ -212,16 +211,13 @@ export function armedNodes(rows: readonly HaRow[] | undefined, nodes: readonly N
     if (report) return report["kvorum-watchdog"] === "active";
     return guests.some((guest) => guest.state === "running" && guest.resource.hastate === "started");
   });
-  const isPatient = rows?.some((row) => row["kvorum-patience"]);
-  return isPatient ? armed.map((node) => ({ ...node, isPatient })) : armed;
 }
 
 /** Says what the loss of quorum does to the running VMs, if the nodes in `armed` are then reset. */
 export function withoutQuorumText(armed: readonly ArmedNode[], t: Dictionary): string {
   if (armed.length === 0) return t.quorum.keepRunning;
   const running = armed.flatMap(({ guests }) => guests.filter(({ state }) => state === "running"));
-  const resets = t.quorum.resets(armed.map(({ name }) => name).join(", "), armed.length, labelsOf(running));
-  return armed.some(({ isPatient }) => isPatient) ? `${resets} ${t.ha.timing.afterPatience}` : resets;
+  return t.quorum.resets(armed.map(({ name }) => name).join(", "), armed.length, labelsOf(running));
 }
 
 /** Returns whether HA itself is about to start the guest of a lost node. */

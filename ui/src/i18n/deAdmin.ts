@@ -172,7 +172,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
     clusterNetwork: "die Adressen der Knoten",
     networkHint: "Zum Beispiel 10.0.1.0/24. Jeder Knoten braucht genau eine Adresse in diesem Netz.",
     timingHint:
-      "Mit „schnell“ startet ein Knoten schon nach 2 Sekunden ohne Kontakt zum Cluster neu. Mit „geduldig“ wartet er fünf Minuten, und ein Failover dauert knapp sechs. Gäste mit synchronem Replikat pausieren so lange.",
+      "Mit „schnell“ dauert ein Failover etwa halb so lang. Dafür pausiert ein Knoten schon nach wenigen Sekunden ohne Kontakt zum Cluster seine HA-Gäste oder startet neu.",
     rebalanceHint: "Dafür muss HA die Knoten nach konfigurierten oder genutzten Ressourcen wählen.",
     transports: { secure: "verschlüsselt", insecure: "unverschlüsselt" },
     policies: {
@@ -181,7 +181,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
       failover: "Failover",
       migrate: "migrieren",
     },
-    timings: { usual: "normal", fast: "schnell", patient: "geduldig" },
+    timings: { usual: "normal", fast: "schnell" },
     placements: {
       basic: "nach Anzahl der VMs",
       static: "nach konfigurierten Ressourcen",

@@ -18,24 +18,6 @@ export const deHa: Shape<typeof enHa> = {
     enable: "Führen Sie dies auf jedem Knoten aus, auf dem VMs unter HA laufen sollen:",
     enableText:
       "Sobald HA auf einem Knoten eine VM betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
-    timing: {
-      label: "Wenn Router oder Switch neu starten",
-      choices: {
-        usual: "Knoten neu starten (schnelles Failover)",
-        patient: "Fünf Minuten warten (langsames Failover)",
-        cable: "Direktes Kabel als zweiten Link nutzen",
-      },
-      hints: {
-        usual:
-          "Die Knoten haben nur einen Link. Fehlt er zehn Sekunden, startet jeder Knoten mit einem HA-Gast neu. Ein Failover dauert etwa 20 Sekunden.",
-        patient:
-          "Alle Knoten überstehen fünf Minuten ohne Netz, und ein Failover dauert knapp sechs Minuten. Gäste mit synchronem Replikat pausieren so lange.",
-        cable:
-          "Ein Failover bleibt schnell. Die Knoten starten neu, bis Sie ihre freien Anschlüsse verbinden, jedem eine Adresse geben und dieses Netz in der Shell eines Knotens hinzufügen:",
-      },
-      bePatient: "Künftig fünf Minuten warten",
-      afterPatience: "Zuvor wartet HA fünf Minuten auf das Netz.",
-    },
     enableOn: (nodes) => `HA auf ${nodes} aktivieren`,
     group: "Knoten",
     groupText: "Die Knoten, auf denen die VM laufen darf. Lassen Sie einen weg, bekommt die VM eine Regel.",

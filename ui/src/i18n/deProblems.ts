@@ -200,13 +200,9 @@ export const deProblems: Shape<typeof enProblems> = {
     "heartbeat-port-closed":
       "Manche Heartbeats von HA kommen nur über Corosync an, nicht über den UDP-Port 5414. Ein Failover dauert länger, und ein Ausfall von Corosync kann Knoten zurücksetzen.|Lassen Sie den UDP-Port 5414 und IP-Fragmente zwischen allen Knoten zu.",
     "reset-by-watchdog":
-      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
-    "reset-by-watchdog/timing":
-      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. HA kann fünf Minuten ohne Netz abwarten; ein Failover dauert dann entsprechend länger. Führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
+      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte und seine HA-Gäste nicht pausieren konnte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Solange der Knoten nicht pausieren kann, führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
     "reset-by-watchdog/link":
-      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Ein direktes Kabel zwischen den Knoten hält als zweiter Link den Kontakt („pvecm link add 1 CIDR“). Führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
-    "reset-by-watchdog/timing-link":
-      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. HA kann fünf Minuten ohne Netz abwarten; ein Failover dauert dann entsprechend länger. Ein direktes Kabel zwischen den Knoten hält als zweiter Link den Kontakt („pvecm link add 1 CIDR“). Führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
+      "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte und seine HA-Gäste nicht pausieren konnte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Ein direktes Kabel zwischen den Knoten hält als zweiter Link den Kontakt („pvecm link add 1 CIDR“). Solange der Knoten nicht pausieren kann, führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
     "slow-watchdog":
       "Fällt {node} aus, wartet HA {seconds} s, bevor es seine VMs anderswo startet.|Laden Sie das Kernelmodul mit „modprobe softdog“, und überlassen Sie sein Gerät HA. „ha-manager watchdog-list“ zeigt die Geräte.",
     "no-time-service":

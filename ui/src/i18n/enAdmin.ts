@@ -170,7 +170,7 @@ export const enAdmin = {
     clusterNetwork: "the nodes' own addresses",
     networkHint: "For example 10.0.1.0/24. Each node needs exactly one address in this network.",
     timingHint:
-      "With “fast”, a node restarts after only 2 seconds without contact to the cluster. With “patient”, it waits five minutes, and a failover takes almost six. Guests with a synchronous replica pause meanwhile.",
+      "With “fast”, a failover takes about half as long. But a few seconds without contact to the cluster then pause a node's HA guests, or restart the node.",
     rebalanceHint: "This needs a choice of nodes by configured or by used CPU and memory.",
     transports: { secure: "encrypted", insecure: "unencrypted" },
     policies: {
@@ -179,7 +179,7 @@ export const enAdmin = {
       failover: "fail over",
       migrate: "migrate",
     },
-    timings: { usual: "usual", fast: "fast", patient: "patient" },
+    timings: { usual: "usual", fast: "fast" },
     placements: {
       basic: "by the number of VMs",
       static: "by configured CPU and memory",

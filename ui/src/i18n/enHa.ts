@@ -14,24 +14,6 @@ export const enHa = {
     noMaster: "No node coordinates HA at the moment: no VM is restarted when its node fails.",
     enable: "Run this on every node that should run VMs under HA:",
     enableText: "Once HA runs a VM on a node, that node restarts by itself whenever it loses quorum.",
-    timing: {
-      label: "If the router or switch reboots",
-      choices: {
-        usual: "Restart the nodes (fast failover)",
-        patient: "Wait five minutes (slow failover)",
-        cable: "Use a direct cable as a second link",
-      },
-      hints: {
-        usual:
-          "The nodes have only one link. Ten seconds without it restart every node with an HA guest. A failover takes about 20 seconds.",
-        patient:
-          "All nodes sit out five minutes without a network, and a failover takes almost six minutes. Guests with a synchronous replica pause meanwhile.",
-        cable:
-          "A failover stays fast. The nodes restart until you connect their spare ports, give each an address, and add that network in a node's shell:",
-      },
-      bePatient: "Wait five minutes in future",
-      afterPatience: "HA waits five minutes for the network first.",
-    },
     enableOn: (nodes: string) => `Enable HA on ${nodes}`,
     group: "Nodes",
     groupText: "The nodes that may run the VM. If you leave one out, the VM gets a rule.",

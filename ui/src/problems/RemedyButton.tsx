@@ -9,7 +9,6 @@ import { useRights } from "../api/rights";
 import { changeStorage } from "../api/storages";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
-import { bePatient } from "../ha/patience";
 import { useLanguage, useText } from "../i18n/text";
 import { atMost } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -99,11 +98,6 @@ export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
     }
     case "armHa":
       return { name: t.problems.armHa, right: ["/", "Sys.Console"], run: armHa };
-    case "patience": {
-      const { bePatient: name, hints } = t.ha.timing;
-      const question = { title: `${name}?`, text: hints.patient };
-      return { name, right: ["/", "Sys.Modify"], question, run: bePatient };
-    }
     case "closeOpenings": {
       const { name, ...question } = t.problems.closeOpenings;
       return { name, right: ["/", "Sys.Modify"], question, run: closeOpenings };

@@ -88,7 +88,6 @@ export type Remedy =
   | { kind: "bridge"; node: string }
   | { kind: "enableHa"; nodes: string[] }
   | { kind: "armHa" }
-  | { kind: "patience" }
   | { kind: "closeOpenings" }
   | { kind: "tryAgain"; vmids: number[] }
   | { kind: "keyFile" }
@@ -103,7 +102,6 @@ type Button =
   | "enableHa"
   | "disable"
   | "armHa"
-  | "patience"
   | "closeOpenings"
   | "keyFile"
   | "release"
@@ -125,7 +123,6 @@ export function remedyOf(problem: Problem, cluster: Cluster): Remedy | undefined
     case "disable":
       return { kind: button, storage: object.id };
     case "armHa":
-    case "patience":
     case "closeOpenings":
     case "keyFile":
     case "release":

@@ -1,6 +1,5 @@
 /** Shows the plan of "Protect" part by part, with the choices that the user can change. */
 
-import type { ReactNode } from "react";
 import { Alert, Checkbox } from "@patternfly/react-core";
 import type { Choices, Plan } from "../api/protect";
 import { useProtectionText } from "../i18n/protection";
@@ -35,8 +34,6 @@ interface Props {
   plan: Plan;
   choices: Choices;
   onChange: (choices: Choices) => void;
-  /** Is shown while HA is chosen. */
-  haFields: ReactNode;
   /** Is called when a link leads to another view. */
   onLeave: () => void;
 }
@@ -53,7 +50,7 @@ export function Onboot({ guests, plan }: Pick<Props, "guests" | "plan">) {
 }
 
 /** Names the containers that the task restarts, and lets the user prevent that. */
-export function Restart({ guests, plan, choices, onChange }: Omit<Props, "haFields" | "onLeave">) {
+export function Restart({ guests, plan, choices, onChange }: Omit<Props, "onLeave">) {
   const { protect: p } = useProtectionText();
   const restarted = getting(plan, "replica", "restart").map(({ guest }) => guest);
   if (restarted.length === 0 && choices.restart !== 0) return null;
@@ -135,7 +132,6 @@ function OnePart({ part, ...props }: Props & { part: Part }) {
         {guests.length > 1 && chosen.length > 0 && <p>{p.gets(namesOf(chosen, guests))}</p>}
         {isOn && part === "replica" && <ReplicaFields {...props} />}
         {isOn && part === "ha" && <p>{t.ha.enableText}</p>}
-        {isOn && part === "ha" && props.haFields}
         {isOn && part === "backup" && <BackupFields {...props} />}
         {notes.some(Boolean) && <p>{[...new Set(notes)].filter(Boolean).join(" ")}</p>}
         {[...warnings].map(([text, shortage]) => (

@@ -9,8 +9,6 @@ import type { TaskReport } from "../api/taskNews";
 import { useTaskReport } from "../api/taskStream";
 import { useSentence } from "../errors/sentences";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
-import { bePatient } from "../ha/patience";
-import { TimingField, useAsksTiming, type TimingChoice } from "../ha/TimingField";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -81,8 +79,6 @@ function Form({ guests, title, choices, setback, onChange, onStart, onClose }: F
   const vmids = guests.map(({ vmid }) => vmid);
   const { data: plan, error, isPlaceholderData } = usePlan(vmids, choices);
   const { attempt, failure, working } = useAttempt();
-  const asksTiming = useAsksTiming();
-  const [timing, setTiming] = useState<TimingChoice>("usual");
   const sentence = useSentence(setback?.cause);
   const reason = setback?.wasStopped ? p.stopped : sentence && p.failed(sentence);
   const earlier = setback && {
@@ -103,7 +99,6 @@ function Form({ guests, title, choices, setback, onChange, onStart, onClose }: F
       // The dialog has said why these parts are left out, so the task needn't warn about them.
       const leftOut = PARTS.filter((part) => !isChosen(plan, part)).map((part) => [part, 0] as const);
       const sent = { ...choices, ...Object.fromEntries(leftOut) };
-      if (asksTiming && timing === "patient" && isChosen(plan, "ha")) await bePatient();
       onStart({ upid: await protectGuests(vmids, sent), plan, choices: sent });
     });
   const isComplete = plan.guests.every((guest) => PARTS.every((part) => guest[part].steps.length === 0));
@@ -117,11 +112,7 @@ function Form({ guests, title, choices, setback, onChange, onStart, onClose }: F
       onClose={onClose}
       more={setback && <LogButton upid={setback.upid} onClose={onClose} />}
     >
-      <Parts
-        {...{ guests, plan, choices, onChange }}
-        haFields={asksTiming && <TimingField value={timing} onChange={setTiming} />}
-        onLeave={onClose}
-      />
+      <Parts {...{ guests, plan, choices, onChange }} onLeave={onClose} />
       <Restart {...{ guests, plan, choices, onChange }} />
       <Onboot guests={guests} plan={plan} />
       {guests.length === 1 && guests[0] && <Gaps guest={guests[0]} />}

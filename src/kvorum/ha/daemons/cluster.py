@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from kvorum.cluster.keys.heartbeat_key import KEY, KEY_BYTES, stored_key
@@ -14,7 +14,6 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.ha.fencing.ballots import Ballot, Ballots
-from kvorum.ha.fencing.timing import Timing
 from kvorum.store import Expect, Membership, Store, Write
 from kvorum.store.options import cluster_option
 
@@ -77,17 +76,6 @@ def ha_options(store: Store) -> dict[str, str]:
 def chosen_timing(store: Store) -> str:
     """Returns the ``timing`` that datacenter.cfg asks for, such as ``fast``, or "" if it names none."""
     return ha_options(store).get("timing", "")
-
-
-def is_patient(store: Store) -> bool:
-    """Returns whether the patient timing is chosen."""
-    return chosen_timing(store) == "patient"
-
-
-def lease_timing(store: Store) -> Timing:
-    """Returns the times for which a node with a QDevice can do without a majority."""
-    usual = Timing()
-    return replace(usual, lease=usual.lease + usual.patience) if is_patient(store) else usual
 
 
 class DeviceVote:

@@ -18,6 +18,8 @@ from kvorum.store import Delete, Expect, Operation, Store, Write
 
 DETOUR = "Some heartbeats of HA arrive only through Corosync, and not on UDP port 5414."
 INHERITED = "It may still have a longer lease from before the restart of pve-ha-lrm."
+_PATIENT = "Its lease is longer for 'ha: timing=patient'."
+"""Only a node with Kvorum 0.6 gives this reason."""
 _UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
 """Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
 
@@ -37,8 +39,9 @@ def read(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
 
 
 def unwanted(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
-    """Returns the records that have a cause to mend. An inherited lease ends by itself."""
-    return {node: late for node, late in read(store, nodes).items() if late.reason != INHERITED}
+    """Returns the records that have a cause to mend. The long leases of an upgrade end by themselves."""
+    found = read(store, nodes)
+    return {node: late for node, late in found.items() if late.reason not in (INHERITED, _PATIENT)}
 
 
 class OwnRecord:

@@ -12,9 +12,9 @@ from kvorum.corosync import Configuration
 from kvorum.guests.configs import parse_config
 from kvorum.guests.fit import Code
 from kvorum.ha.daemons import late_resets
-from kvorum.ha.daemons.cluster import lease_timing
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import label_of, type_of, vmid_of
 from kvorum.ha.outlook import preconditions
 from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
@@ -143,5 +143,5 @@ def _quorum_warnings(store: Store) -> list[str]:
         if caution.kind.startswith("ha-")
     ]
     if configuration is not None:
-        messages += late_qdevice_warnings(configuration, lease_timing(store))
+        messages += late_qdevice_warnings(configuration, Timing())
     return messages

@@ -15,7 +15,6 @@ from kvorum.core import property_string
 from kvorum.guests.registry import owners
 from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, waivers
-from kvorum.ha.daemons.cluster import is_patient
 from kvorum.ha.manager import status_file
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_in
@@ -73,7 +72,6 @@ async def current(ctx: Context, p: StatusQuestion) -> list[StatusRow]:
             late_resets.unwanted(store, store.membership.nodes),
             waivers=waivers.read(store, store.membership.nodes),
             closers=closing.cluster_closers(store),
-            is_patient=is_patient(store),
             quorum_reason=store.membership.reason,
             gaps=[gap for gap in Gaps(store, ctx.service(Prospects)).find() if gap.kind in _IN_STATUS],
         )

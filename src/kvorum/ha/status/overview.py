@@ -85,7 +85,6 @@ Row = TypedDict(
         "failback": NotRequired[bool],
         "comment": NotRequired[str],
         "kvorum-state": NotRequired[str],
-        "kvorum-patience": NotRequired[int],
         "kvorum-watchdog": NotRequired[Literal["active", "standby", "released"]],
         "kvorum-trouble": NotRequired[str],
         "kvorum-error": NotRequired[str],
@@ -101,7 +100,7 @@ Row = TypedDict(
 """A row of the status. ``type`` says what it describes, and so which of the other fields it has.
 
 ``kvorum-state`` is a daemon's state, if it reports one: ``active``, ``idle``, ``maintenance``, ``restart`` or
-``shutdown``. ``kvorum-patience`` is the seconds without a network that the patient timing sits out.
+``shutdown``.
 """
 
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
@@ -143,7 +142,6 @@ class Facts:
     """The nodes that have disarmed their watchdogs, although HA guests may run there."""
     closers: Sequence[str] = ()
     """The nodes whose task is shutting the whole cluster down."""
-    is_patient: bool = False
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -220,8 +218,6 @@ def _fencing(facts: Facts) -> Row:
     if disarm is not None:
         row["status"], row["armed-state"] = _disarmed(disarm), "disarmed" if disarm.complete else "disarming"
         row["resource_mode"] = "freeze" if disarm.freeze else "ignore"
-    if facts.is_patient:
-        row["kvorum-patience"] = round(Timing().patience)
     return row
 
 

@@ -24,7 +24,7 @@ from kvorum.ha.status.reports import crm_reports, lrm_reports
 from kvorum.store import Store
 
 RESET_SHOWN_S = 3 * 86400
-"""How long the list has a reset, unless the administrator chooses a timing or changes the links."""
+"""How long the list has a reset, unless the administrator changes the timing or the links."""
 
 HA_WAITING = ProblemType(
     "ha-waiting",
@@ -154,43 +154,27 @@ HEARTBEAT_PORT_CLOSED = ProblemType(
     view=View(datacenter="ha"),
     manual="cluster.md",
 )
+_CHECK_NETWORK = "Check whether a switch or router has restarted."
+_UNTIL_IT_PAUSES = (
+    "While the node can't pause, run 'ha-manager crm-command disarm-ha freeze' before planned work on the "
+    "network."
+)
 RESET_BY_WATCHDOG = ProblemType(
     "reset-by-watchdog",
     Severity.WARNING,
-    values="node time command cause",
-    message="HA's watchdog reset node {node} at {time}, because the node had lost contact with the others.",
-    remedy="Check whether a switch or router has restarted. Before planned work on the network, run "
-    "'ha-manager crm-command disarm-ha freeze'.",
+    values="node time cause",
+    message="HA's watchdog reset node {node} at {time}, because the node had lost contact with the others "
+    "and could not pause its HA guests.",
+    remedy=f"{_CHECK_NETWORK} {_UNTIL_IT_PAUSES}",
     view=View(datacenter="cluster"),
     cases={
-        "timing": Case(
-            remedy="Check whether a switch or router has restarted. HA can sit out five minutes without a "
-            "network, and then fails over that much later: {command}. Before planned work on the network, "
-            "run 'ha-manager crm-command disarm-ha freeze'.",
-            page_remedy="Check whether a switch or router has restarted. HA can sit out five minutes "
-            "without a network, and then fails over that much later. Before planned work on the network, "
-            "run 'ha-manager crm-command disarm-ha freeze'.",
-            button="patience",
-        ),
         "link": Case(
-            remedy="Check whether a switch or router has restarted. A direct cable keeps the nodes in "
-            "contact. To make it a link, run 'pvecm link add 1 CIDR'. Before planned work on the network, "
-            "run 'ha-manager crm-command disarm-ha freeze'.",
-        ),
-        "timing-link": Case(
-            remedy="Check whether a switch or router has restarted. HA can sit out five minutes without a "
-            "network, and then fails over that much later: {command}. A direct cable keeps the nodes in "
-            "contact. To make it a link, run 'pvecm link add 1 CIDR'. Before planned work on the network, "
-            "run 'ha-manager crm-command disarm-ha freeze'.",
-            page_remedy="Check whether a switch or router has restarted. HA can sit out five minutes "
-            "without a network, and then fails over that much later. A direct cable keeps the nodes in "
-            "contact. To make it a link, run 'pvecm link add 1 CIDR'. Before planned work on the network, "
-            "run 'ha-manager crm-command disarm-ha freeze'.",
-            button="patience",
+            remedy=f"{_CHECK_NETWORK} A direct cable keeps the nodes in contact. To make it a link, run "
+            f"'pvecm link add 1 CIDR'. {_UNTIL_IT_PAUSES}",
         ),
     },
     manual="fencing.md",
-    note="It ends after three days, or when you set a timing or add a link.",
+    note="It ends after three days, or when you change the timing or add a link.",
 )
 HA_IGNORED = ProblemType(
     "ha-ignored",
@@ -325,11 +309,9 @@ async def reset_problems(store: Store, state_dir: Path) -> list[Problem]:
     links = len(read_cluster(store).links.get(node, ()))
     if (reset.links, reset.timing) != (links, chosen_timing(store)):
         return []
-    command = "pvesh set /cluster/options --ha timing=patient"
-    can_help = {"timing": reset.timing != "patient", "link": links == 1}
-    cause = "-".join(name for name, helps in can_help.items() if helps)
+    cause = "link" if links == 1 else ""
     at = time.strftime("%F %H:%M", time.localtime(reset.time))
-    return [RESET_BY_WATCHDOG.at(Object.node(node), node=node, time=at, command=command, cause=cause)]
+    return [RESET_BY_WATCHDOG.at(Object.node(node), node=node, time=at, cause=cause)]
 
 
 async def rescue_problems(store: Store) -> list[Problem]:

@@ -81,7 +81,7 @@ class Options(Parameters):
         None,
         description=(
             "What HA does with the guests of a node that shuts down ('shutdown_policy', by default "
-            "'conditional'), whether its 'timing' is 'usual', 'fast' or 'patient', and how many seconds of "
+            "'conditional'), whether its 'timing' is 'usual' or 'fast', and how many seconds of "
             "writes a failover to a replica may lose ('max_replica_age')."
         ),
     )
