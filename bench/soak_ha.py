@@ -45,6 +45,17 @@ SHAPES = (
     Shape(replicas=True, shutdowns=True),
     Shape(replicas=True, damage=True),
     Shape(nodes=5, guests=6, replicas=True, damage=True, shutdowns=True),
+    Shape(pauses=True),
+    Shape(pauses=True, replicas=True),
+    Shape(pauses=True, nodes=2, device=True),
+    Shape(pauses=True, nodes=2, device=True, replicas=True),
+    Shape(pauses=True, fast=True),
+    Shape(pauses=True, watchdogs=True),
+    Shape(pauses=True, ports=True, nodes=5, guests=6),
+    Shape(pauses=True, shutdowns=True),
+    Shape(pauses=True, shutdowns=True, replicas=True),
+    Shape(pauses=True, agents=True, replicas=True),
+    Shape(pauses=True, nodes=4, device=True, replicas=True, damage=True),
 )
 PART = 100
 

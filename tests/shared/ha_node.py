@@ -17,6 +17,8 @@ from kvorum.core.paths import Paths
 from kvorum.ha.daemons import watchdog_devices
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.daemons.freezer import Pausable
+from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.fencing.timing import Timing
@@ -82,6 +84,26 @@ class FakeGuests:
         raise AssertionError("there is no other node")
 
 
+class FakeCgroups:
+    """Describes the guests for the pause, with folders in place of cgroups. Every guest has ``obstacle``."""
+
+    def __init__(self, folder: Path, guests: FakeGuests) -> None:
+        self.folder, self.guests = folder, guests
+        self.obstacle = "A test has no cgroups."
+        self.ports: tuple[int, ...] = ()
+
+    def describe(self, sid: str, *, is_active: bool) -> Pausable:
+        if is_active and self.obstacle:
+            raise KvorumError(self.obstacle)
+        return Pausable(sid, str(self.folder / sid), ports=self.ports)
+
+    def has_remains(self, vmid: int) -> bool:
+        return vmid in self.guests.started
+
+    def notify_change(self) -> None:
+        pass
+
+
 class Device:
     """A fake watchdog device on a unix socket, as in the test lab. It records the lines that it receives."""
 
@@ -127,6 +149,8 @@ class World:
         self.store, self.guests = MemoryStore("n1"), FakeGuests()
         self.paths, self.device = Paths.under(root), Device(root / "device")
         self.log: list[str] = []
+        self.cgroups = FakeCgroups(root / "cgroups", self.guests)
+        self.pause = GuestPause(self.store, self.paths, self.cgroups)
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Lrm]:
@@ -158,6 +182,7 @@ class World:
             TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None),
             self.paths.run / SOCKET,
             Followers(),
+            self.pause,
             cluster_log=lambda text, severity: self.log.append(text),
         )
 

@@ -24,7 +24,6 @@ from ha_shapes import (
 
 from kvorum.ha import agent
 from kvorum.ha.fencing import departure, watchdogs
-from kvorum.ha.fencing.detour import Detour
 from kvorum.ha.fencing.heartbeat import Beat, Echoes
 from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.fencing.liveness import Liveness
@@ -164,10 +163,6 @@ def arm_before_the_longer_time_is_known(patch: Patch) -> None:
     patch.setattr(host.Host, "_store_reset_time", lambda self: None)
 
 
-def delete_the_record_before_the_long_lease_has_ended(patch: Patch) -> None:
-    patch.setattr(Detour, "wanted_s", Detour._needed_s)
-
-
 def rely_on_the_watchdog_of_a_paused_vm(patch: Patch) -> None:
     _hide_from_the_manager(patch, needs_agent=frozenset())
 
@@ -228,8 +223,6 @@ MUTATIONS = [
     Mutation(forget_that_closing_feeds, WATCHDOGS),
     Mutation(rely_on_announced_times_alone, WATCHDOGS),
     Mutation(arm_before_the_longer_time_is_known, WATCHDOGS),
-    Mutation(rely_on_announced_times_alone, Shape(patient=True)),
-    Mutation(delete_the_record_before_the_long_lease_has_ended, Shape(patient=True)),
     Mutation(rely_on_the_watchdog_of_a_paused_vm, VIRTUAL),
     Mutation(ignore_what_a_node_lacks, OBSTACLES),
     Mutation(disarm_before_the_waiver_is_acknowledged, SHUTDOWNS),

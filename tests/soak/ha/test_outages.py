@@ -17,7 +17,7 @@ import pytest
 from lab_cluster import Cluster
 from lab_containers import GATEWAY, Container, offered
 from lab_fixtures import lab_factory
-from lab_power import DAEMONS, SLOW_S, powered, resets
+from lab_power import DAEMONS, SLOW_S, has_rebooted, powered, resets, run_until_off
 from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.lab import templates
@@ -96,6 +96,12 @@ class Home:
             assert time.monotonic() < deadline
             time.sleep(0.1)
 
+    def until_rebooted(self) -> None:
+        deadline = time.monotonic() + 180
+        while not has_rebooted(self.cluster, "n1"):
+            assert time.monotonic() < deadline
+            time.sleep(0.2)
+
     def signal_lrm(self, signal: str) -> None:
         self.cluster.run_ok("n1", "systemctl", "kill", "--kill-whom=main", "--signal", signal, "pve-ha-lrm")
 
@@ -122,10 +128,6 @@ def formed(request: pytest.FixtureRequest, lab_host: None, tmp_path_factory) -> 
 @pytest.fixture
 def home(formed: Home) -> Home:
     formed.lab.heal()
-    deadline = time.monotonic() + 120
-    while not powered(formed.cluster).issuperset(formed.machines):
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
     formed.until_protected()
     return formed
 
@@ -191,11 +193,26 @@ def test_a_node_that_is_cut_off_loses_its_ha_guests_and_keeps_the_others(home: H
 @pytest.mark.parametrize("is_paused", [False, True], ids=["before", "during"])
 def test_a_node_whose_lrm_hangs_around_the_pause_is_reset(home: Home, is_paused: bool) -> None:
     before = resets(home.cluster)
+    home.cluster.run_ok("n1", "touch", "/run/before-the-reboot")
     home.cut_off_n1()
     if is_paused:
         home.cluster.until("n1", ARE_FROZEN, SLOW_S)
     home.signal_lrm("STOP")
     home.until_reset(before, 6)
+    home.until_rebooted()
+
+
+def test_a_paused_node_reboots_in_order(home: Home) -> None:
+    """A UPS may ask for that while the switch has no power."""
+    before = resets(home.cluster)
+    home.cluster.run_ok("n1", "touch", "/run/before-the-reboot")
+    home.switch_off()
+    home.cluster.until("n1", ARE_FROZEN, SLOW_S)
+    run_until_off(home.cluster, ["n1"], "systemctl", "reboot")
+    began = time.monotonic()
+    home.until_rebooted()
+    print(f"the reboot took {time.monotonic() - began:.0f} s")
+    assert resets(home.cluster) == before
 
 
 def test_a_rescue_resumes_the_paused_guests(home: Home) -> None:

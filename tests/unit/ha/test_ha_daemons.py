@@ -141,37 +141,27 @@ async def test_the_lease_is_longer_while_heartbeats_come_only_through_the_store(
         assert [each.code for each in await watchdog_problems(world.store)] == ["heartbeat-port-closed"]
 
 
-async def test_a_patient_lease_needs_the_stores_record(world: World, monkeypatch: Patch) -> None:
-    transact, refused = world.store.transact, []
+@pytest.mark.parametrize("stored", [b'{"reset": 333, "reason": "Patient.", "extension": 328}', None])
+async def test_a_long_lease_of_the_previous_run_keeps_its_record_and_is_not_renewed(
+    world: World, stored: bytes | None
+) -> None:
+    """The previous release has such leases. Its record may be lost too."""
+    for folder in (world.paths.run, world.paths.state):
+        folder.mkdir(parents=True)
+    run_state.save_run(world.paths.run, run_state.Run(1, 1, time.monotonic() + 300, True, 1.0))
+    if stored:
+        await world.store.write(late_resets.path("n1"), stored.decode())
 
-    def announced_s() -> float:
-        beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
-        assert beat is not None
-        return beat.fenced
+    def record() -> Any:
+        return late_resets.read(world.store, ["n1"]).get("n1")
 
-    async def refusing(operations: Sequence[Operation], *args: Any, **more: Any) -> int:
-        if len(refused) < 5 and any(each.path == late_resets.path("n1") for each in operations):
-            refused.append(announced_s())
-            raise NoQuorum("no quorum")
-        return await transact(operations, *args, **more)
-
-    monkeypatch.setattr(world.store, "transact", refusing)
-    await world.store.write("datacenter.cfg", "ha: timing=patient\n")
-    async with world.running() as lrm:
+    async with world.running():
         await world.configure("vm: 100\n")
-        await until(lambda: world.guests.started == {100} and "n1" in lrm_reports(world.store))
-        await until(lambda: announced_s() > FAST.fenced)
-        assert refused == [FAST.fenced] * 5
-        record = late_resets.read(world.store, ["n1"])["n1"]
-        assert FAST.wait_for(record.reset_s) == pytest.approx(announced_s())
-        assert lrm._liveness is not None and lrm._liveness.lease.holds(time.monotonic() + 299)
-        assert set(world.device.received) == {"feed 1"}
-        assert await watchdog_problems(world.store) == [] and not late_resets.unwanted(world.store, ["n1"])
-        await world.store.write("datacenter.cfg", "")
-        await until(lambda: announced_s() == FAST.fenced)
-    await world.store.write(late_resets.path("n1"), "damaged")
-    async with world.running():  # the long lease has not ended
-        await until(lambda: late_resets.read(world.store, ["n1"]) == {"n1": record})
+        await until(lambda: world.guests.started == {100})
+        await until(lambda: record() and record().reason == late_resets.INHERITED)
+        assert record().extension_s == 328
+        beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
+        assert beat is not None and beat.fenced == FAST.fenced
 
 
 @pytest.mark.parametrize("returns", [False, True])

@@ -393,14 +393,16 @@ async def test_an_interrupted_test_disarms_the_watchdog_and_leaves_no_result(
     assert (machine.reset_at, Measurements(machine.root).read()) == (None, {})
 
 
-def crash(machine: Machine, clock: Callable[[], float] | None = None) -> EarlyFeeding:
+def crash(
+    machine: Machine, clock: Callable[[], float] | None = None, *, is_paused: bool = False
+) -> EarlyFeeding:
     """Kills a daemon whose lease ends at 105 s, and returns the early feeding of its next run."""
     machine.add(softdog(), itco())
     guard = machine.start()
     guard.protect(machine.lease(), needed=True, stored_s=0)
     run_state.save_run(machine.root, run_state.Run(1, 1, machine.lease().until, True, 5.0))
     machine.kill(guard)
-    return EarlyFeeding(machine.stored, machine.root, clock or (lambda: machine.now))
+    return EarlyFeeding(machine.stored, machine.root, lambda: is_paused, clock or (lambda: machine.now))
 
 
 @pytest.mark.parametrize(
@@ -435,9 +437,17 @@ def test_a_pause_during_an_early_feeding_resets_the_node(machine: Machine) -> No
     assert machine.sysrq.read_bytes() == b"b"
 
 
+def test_a_restarted_daemon_feeds_early_without_a_lease_while_the_guests_are_paused(machine: Machine) -> None:
+    feeding = crash(machine, is_paused=True)
+    machine.now = 104.9
+    assert feeding.feed()
+    machine.now = 108
+    assert feeding.feed() and machine.reset_at == 113 and not machine.sysrq.exists()
+
+
 def test_nothing_is_fed_early_without_a_saved_lease(machine: Machine) -> None:
     crash(machine)
     (machine.root / run_state.RUN).unlink()
     machine.now += 1
-    assert not EarlyFeeding(machine.stored, machine.root, lambda: machine.now).feed()
+    assert not EarlyFeeding(machine.stored, machine.root, lambda: False, lambda: machine.now).feed()
     assert machine.reset_at == 105

@@ -30,7 +30,9 @@ def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
 
 
 def running(paths: Paths) -> AbstractAsyncContextManager[None]:
-    return ha_lrm.running(DescriptorStore("", {}), EarlyFeeding({}, paths.run), MemoryStore("n1"), paths)
+    return ha_lrm.running(
+        DescriptorStore("", {}), EarlyFeeding({}, paths.run, lambda: False), MemoryStore("n1"), paths
+    )
 
 
 async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(

@@ -461,7 +461,7 @@ class Lrm:
         else:
             needed = self._needs_lease and not leavers
             self._guard.protect(lease, needed=needed, stored_s=self._late_reset.acknowledged_s)
-        if self._liveness is not None and not (self._ended or self._guard.is_resetting):
+        if self._liveness is not None and not (self._ended or self._guard.is_resetting or self._has_given_up):
             self._settle_pause(self._liveness, is_unprotected=self._released or is_waived)
         self._needs_lease |= self._guard.is_resetting
         if self._waiver_step() is not None and not self._ended:
@@ -490,7 +490,7 @@ class Lrm:
 
         def is_final(version: int) -> bool:
             version = max(version, self._version)
-            return liveness.is_final(version) if is_unprotected else liveness.may_act(self._clock(), version)
+            return liveness.may_end_pause(self._clock(), version, is_unprotected=is_unprotected)
 
         if reason := self._pausing.settle(is_final):
             self._guard.reset_node(reason)

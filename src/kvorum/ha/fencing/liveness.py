@@ -98,6 +98,7 @@ class Liveness:
         self._echoes = Echoes(self._others(), records, now, timing.fenced)
         self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
+        self._was_unprotected = False
         self._last_beat_at = now
         self.ballots.mark_applied(node, self.ballots.newest.version)
 
@@ -213,10 +214,20 @@ class Liveness:
 
         If an acknowledgement is missing, ``question`` tells the daemon to send an empty transaction.
         """
-        return self.is_final(version) and self.lease.holds(now) and self._proven_gaps == self._gaps
+        return self._is_current(version) and self.lease.holds(now)
 
-    def is_final(self, version: int) -> bool:
-        """Returns whether the store can no longer roll ``version`` back. If it can, ``question`` asks it."""
+    def may_end_pause(self, now: float, version: int, *, is_unprotected: bool) -> bool:
+        """Like ``may_act``, for the fate of paused guests (see ``pause``).
+
+        ``is_unprotected`` says that the node needs no watchdog any more, as after a rescue. It then needs no
+        lease either. But a takeover may have come before, so the store must acknowledge once more.
+        """
+        self._gaps += is_unprotected and not self._was_unprotected
+        self._was_unprotected = is_unprotected
+        return self._is_current(version) if is_unprotected else self.may_act(now, version)
+
+    def _is_current(self, version: int) -> bool:
         if version > self._proven_version:
             self._version = version
-        return version <= self._proven_version
+            return False
+        return self._proven_gaps == self._gaps

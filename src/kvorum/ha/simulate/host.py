@@ -349,7 +349,7 @@ class Host:
             self.feed()
         elif self.armed and not holds:
             self._pause_or_wait(liveness)
-        if self.power and self.pause.is_active:
+        if self.power and self.pause.is_active and not self.has_given_up:
             self.pause.settle(liveness, is_unprotected=is_waived or not needed)
         if not self.power:
             return

@@ -115,8 +115,8 @@ class Pause:
 
     def may_decide(self, liveness: Liveness, *, is_unprotected: bool) -> bool:
         """Returns whether the node may act on what its store shows."""
-        version = self._host.files().version
-        return liveness.is_final(version) if is_unprotected else liveness.may_act(self._host.clock(), version)
+        host = self._host
+        return liveness.may_end_pause(host.clock(), host.files().version, is_unprotected=is_unprotected)
 
     def _fate(self, sid: str) -> Fate:
         files, paused = self._host.files(), self.paused[sid]
