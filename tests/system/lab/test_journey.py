@@ -177,7 +177,8 @@ def cut_off_a_node_with_a_synchronous_vm(site: Journey) -> None:
     site.create("n1", 101, *lab_sync.settings(site.lab))
     asyncio.run(watch())
     site.wait_for_ha("n2", "vm:100", "ct:200")
-    assert site.resets() == [1, 0, 0]
+    site.until_gone("n1", "/run/kvorum/ha-paused/*", "/etc/pve/nodes/n1/ha-taken/*", timeout_s=WAIT_S)
+    assert site.resets() == [0, 0, 0]
     site.run_ok("n2", "qm", "stop", "101")
 
 
