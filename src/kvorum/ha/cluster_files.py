@@ -167,7 +167,8 @@ FILES = (
     ClusterFile(records.path("{node}")),
     ClusterFile(late_resets.path("{node}")),
     ClusterFile(waivers.path("{node}")),
-    ClusterFile(taken.path("{node}", "{vmid}")),
+    # Not {vmid}: a mark must outlive its guest's destruction, or the old node would resume that guest.
+    ClusterFile(taken.path("{node}", "{name}")),
     ClusterFile(shutdown_record_path("{node}")),
     ClusterFile(failures.FILE, remove_guest=failures.without_guest),
 )

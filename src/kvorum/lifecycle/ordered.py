@@ -88,6 +88,8 @@ async def shut_down_in_order(
             Kind.SHUTDOWN, vmid, origin, who=who, timeout=seconds, force=force, without_quorum=host_shutdown
         )
         while True:
+            if host_shutdown and manager.gate.pause_of(vmid):  # a frozen guest can't shut down
+                operation = replace(operation, kind=Kind.STOP, origin=Origin.HA)
             try:
                 await power.submit(manager, operation).run(log)
                 return

@@ -120,6 +120,8 @@ def _reaching_settings(config: GuestConfig) -> Iterator[str]:
     for key, disk in config.disks.items():
         if disk.file.startswith("/") and not (disk.is_cdrom or disk.flag("ro")):
             yield key
+    if config.text("hookscript"):  # what it has set up on the node, such as an address, would stay
+        yield "hookscript"
     if isinstance(config, ContainerConfig):
         yield from (key for key, device in config.devices.items() if Path(device.path).is_block_device())
         yield from (line.key for line in config.raw if line.key.startswith(_REACHING_LINES))

@@ -19,7 +19,7 @@ from guests_world import Lines, MemoryStore, Node
 from patient_loop import fast_forward
 
 from kvorum.core import clock
-from kvorum.core.errors import NoQuorum
+from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.gate.gate import BUSY_WAIT_S
@@ -279,6 +279,18 @@ async def test_shutdown_stops_guests_in_reverse_order_despite_locks_and_lost_quo
         "Stopping VM 100 (timeout = 180 seconds)",
     ]  # fmt: skip
     assert output.warnings == [] and stubborn.end_reason == "stopped by request"
+
+
+async def test_shutdown_stops_a_guest_that_ha_has_paused(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.guest(100, "onboot: 1\n")
+    await world.up()
+    monkeypatch.setattr(world.manager.gate, "pause_of", lambda vmid: "paused by HA")
+    with pytest.raises(KvorumError, match="VM 100 is paused by HA"):
+        await world.manager.resume(100)
+    output = await world.down()
+    assert world.manager.all_running() == [] and output.lines == ["Stopping VM 100 (timeout = 180 seconds)"]
 
 
 async def test_shutdown_cancels_a_running_startup(world: World) -> None:

@@ -42,6 +42,7 @@ def test_a_guest_that_writes_only_to_its_node_needs_no_muted_port(folder: str, t
         ("qemu-server", "virtiofs0: media\n", "'virtiofs0'"),
         ("qemu-server", "args: -drive file=/mnt/nas/x\n", "'args'"),
         ("qemu-server", "args: -device vfio-pci,host=01:00.0\n", "'args'"),
+        ("qemu-server", "hookscript: local:snippets/address.sh\n", "'hookscript'"),
         ("lxc", ROOT + "mp0: san:100/vm-100-disk-1.raw,mp=/data\n", "storage 'san'"),
         ("lxc", ROOT + "mp0: /mnt/nas,mp=/data,shared=1\n", "'mp0'"),
         ("lxc", ROOT + "lxc.mount.entry: /mnt/nas data none bind\n", "'lxc.mount.entry'"),

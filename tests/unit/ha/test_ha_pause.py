@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
+import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from itertools import count
+from itertools import chain, count, repeat
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
-from ha_node import World, cancelled_at_the_end, until
+from ha_node import FAST, World, cancelled_at_the_end, until
 from ha_node import world as world
 
 from kvorum.core.errors import KvorumError, NoQuorum
@@ -23,6 +25,7 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import guest_pause, taken, wire
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.cluster import Cluster
+from kvorum.ha.daemons.freezer import Freezer, Pausable
 from kvorum.ha.daemons.muting import Muting
 from kvorum.ha.fencing import pause
 from kvorum.ha.fencing.ballots import Ballot
@@ -30,7 +33,8 @@ from kvorum.ha.fencing.heartbeat import Beat, Incarnation
 from kvorum.ha.manager import status_file
 from kvorum.ha.model import ManagerStatus, State, Status
 from kvorum.ha.status.reports import lrm_reports
-from kvorum.store import Rename, Write
+from kvorum.store import Rename, Write, edit_files
+from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
 Patch = pytest.MonkeyPatch
 CONFIG = "nodes/{}/qemu-server/100.conf"
@@ -185,6 +189,26 @@ async def test_a_guest_that_was_taken_over_is_killed_without_a_thaw(node: Node, 
     await until(lambda: node.world.guests.starts == (2 if sign == "mark" else 1))
 
 
+async def test_a_mark_outlives_the_destruction_of_its_guest(world: World) -> None:
+    await world.store.transact([taken.mark("n1", 100, "n2")])
+    files = ClusterFiles({"ha": ()})
+    await edit_files(
+        world.store, lambda edit: files.remove_guest(edit, RemovedGuest(100, True)), who="root@pam"
+    )
+    assert world.store.read(MARK) is not None
+
+
+async def test_a_full_run_folder_keeps_no_guest_from_its_fate(node: Node, monkeypatch: Patch) -> None:
+    await node.pauses()
+    freezer, other = node.lrm._pausing._freezer, node.cgroup.with_name("vm:101")
+    shutil.copytree(node.cgroup, other)
+    freezer.pause([Pausable("vm:101", str(other))], freezer.paused[100].onset, lambda: True)
+    monkeypatch.setattr(Freezer, "_save", Mock(side_effect=OSError(errno.ENOSPC, "full")))
+    await node.transact([taken.mark("n1", 100, "n2")])
+    node.connect(True)
+    await until(lambda: node.reads("cgroup.kill") == "1" and (other / "cgroup.freeze").read_text() == "0")
+
+
 async def test_a_mark_from_before_a_reboot_is_deleted(node: Node) -> None:
     await node.transact([taken.mark("n1", 100, "n2")])
     await until(lambda: node.store.read(MARK) is None)
@@ -279,6 +303,23 @@ async def test_a_restarted_lrm_goes_on_with_the_pause(unstarted: Node) -> None:
         assert node.reads("cgroup.freeze") == "1"
         node.connect(True)
         await until(lambda: node.reads("cgroup.freeze") == "0")
+
+
+async def test_one_failed_proof_leaves_the_reset_to_the_watchdog(node: Node, monkeypatch: Patch) -> None:
+    await node.pauses()
+    await until(lambda: node.lrm._clock() > node.lrm._liveness.lease.until + 2 * FAST.fenced)
+    monkeypatch.setattr(Freezer, "proves", Mock(side_effect=chain([False], repeat(True))))
+    await node.is_fed()
+
+
+async def test_a_shutdown_kills_a_guest_that_still_waits_for_its_fate(node: Node, monkeypatch: Patch) -> None:
+    monkeypatch.setattr(lrm_module, "detect_exit_reason", AsyncMock(return_value=Leaving.POWER_OFF))
+    await node.pauses()
+    await node.record(State.RECOVERY)
+    node.connect(True)
+    await until(lambda: not node.lrm._pausing.is_whole)
+    async with cancelled_at_the_end(node.lrm.leave()):
+        await until(lambda: node.reads("cgroup.kill") == "1")
 
 
 async def test_a_stop_kills_a_paused_guest_at_once(node: Node) -> None:

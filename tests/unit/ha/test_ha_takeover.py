@@ -71,6 +71,13 @@ def test_a_mounted_container_is_taken_over_only_from_a_node_that_is_off(is_off: 
     assert is_off or "may still be mounted there" in decisions.waiting["ct:200"].sentence
 
 
+def test_a_guest_that_stays_on_its_returned_node_keeps_the_lock_of_its_running_backup() -> None:
+    record = ManagerStatus({"vm:100": Status(State.RECOVERY, "n1", seen=True)}, {"n1": NodeState.ONLINE})
+    guest = Resource("vm:100", node="n1", lock="backup")
+    decisions = decide(record, Facts({"n1": Node("n1")}, {"vm:100": guest}))
+    assert [(each.target, each.lock) for each in decisions.takeovers] == [("n1", Lock.KEEP)]
+
+
 def test_a_resource_that_was_removed_while_ha_is_disarmed_does_not_break_its_nodes_fencing() -> None:
     statuses = {"ct:200": Status(State.FENCE, "n1", seen=True)}
     record = ManagerStatus(statuses, {"n1": NodeState.FENCE}, disarm=Disarm(freeze=True))

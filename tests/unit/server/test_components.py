@@ -176,7 +176,7 @@ def test_an_empty_pvedaemon_loads_no_unused_feature(tmp_path: Path) -> None:
         kvorum.acme kvorum.metrics kvorum.rolling kvorum.firewall kvorum.backup.restore kvorum.node.setup
         kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi kvorum.access.directory
     """
-    check_modules(modules, 894, unneeded)
+    check_modules(modules, 895, unneeded)
 
 
 @pytest.mark.parametrize(

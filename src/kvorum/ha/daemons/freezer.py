@@ -127,9 +127,9 @@ class Freezer:
     def kill(self, vmid: int) -> None:
         """End a guest without a thaw. It stays muted, and can't start, until ``resume`` is called."""
         paused = self.paused[vmid]
+        Cgroup(Path(paused.guest.cgroup)).kill()
         if not paused.is_killed:
             self._save(replace(paused, is_killed=True))
-        Cgroup(Path(paused.guest.cgroup)).kill()
 
     def has_remains(self, vmid: int) -> bool:
         """Returns whether a guest still has a process or a container's interface."""

@@ -194,7 +194,7 @@ class Guard:
         return self._clock() - self._closed_at < self._usual.interval / 2
 
     def _is_overdue(self, lease: Lease) -> bool:
-        reset_by = lease.until + max(lease.watchdog, self.reset_s)
+        reset_by = max(lease.until, self._fed_at) + max(lease.watchdog, self.reset_s)
         return lease.until > 0 and self._clock() > reset_by + self._usual.margin / 4
 
     def _inherit(self) -> None:

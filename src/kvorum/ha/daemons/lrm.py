@@ -494,7 +494,7 @@ class Lrm:
 
         if reason := self._pausing.settle(is_final):
             self._guard.reset_node(reason)
-        elif self._leaving in (Leaving.REBOOT, Leaving.POWER_OFF) and not liveness.lease.holds(self._clock()):
+        elif self._leaving in (Leaving.REBOOT, Leaving.POWER_OFF):
             self._has_given_up |= self._pausing.give_up()  # frozen guests can't shut down
 
     def _leavers(self) -> list[str]:

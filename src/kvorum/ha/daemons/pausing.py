@@ -15,7 +15,6 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping
-from functools import cached_property
 
 import msgspec
 
@@ -64,6 +63,8 @@ class Pausing:
         self._clock = clock
         self._listed = lenient.from_json_file(self._file, Pausables) or Pausables()
         self._complaint = ""
+        self._can_mute = False
+        """Whether a trial of the mute has succeeded."""
         self._outage: Outage | None = None
         """The latest pause that has begun to end since the daemon's start."""
 
@@ -88,13 +89,11 @@ class Pausing:
         if self._listed.obstacle:
             return self._listed.obstacle
         muted = next((guest for guest in self._listed.guests if guest.cards or guest.ports), None)
-        if muted is not None and self._muting_obstacle:
-            return f"It can't hold back the packets of {label_of(muted.sid)}: {self._muting_obstacle}."
-        return ""
-
-    @cached_property
-    def _muting_obstacle(self) -> str:
-        return self._freezer.muting.obstacle()
+        if muted is None or self._can_mute:
+            return ""
+        cause = self._freezer.muting.obstacle()
+        self._can_mute = not cause
+        return cause and f"It can't hold back the packets of {label_of(muted.sid)}: {cause}."
 
     def apply(self, listed: Pausables) -> None:
         """Use pvedaemon's latest list."""
@@ -190,18 +189,18 @@ class Pausing:
         return self._store.read(taken.path(self._store.node, guest.vmid)) is not None
 
     def _carry_out(self, fates: Mapping[int, Fate]) -> None:
-        freezer, ended = self._freezer, []
-        for vmid, fate in fates.items():
-            paused, has_remains = freezer.paused[vmid], freezer.has_remains(vmid)
-            if has_remains and not paused.is_killed:
-                self._note(paused, fate)
-            # A killed guest may start here again when nothing of it is left to thaw.
-            is_gone = paused.is_killed and not (has_remains or self._has_mark(paused.guest))
-            if fate is Fate.RESUME or is_gone:
-                ended.append(vmid)
-            else:
+        freezer = self._freezer
+        judged = {vmid: freezer.paused[vmid] for vmid in fates}
+        remaining = {vmid for vmid in fates if freezer.has_remains(vmid)}
+        # A killed guest may start here again when nothing of it is left to thaw.
+        gone = {vmid for vmid, each in judged.items() if each.is_killed and not self._has_mark(each.guest)}
+        ended = {vmid for vmid, fate in fates.items() if fate is Fate.RESUME} | (gone - remaining)
+        freezer.resume(ended)  # first, because this works with a full /run too
+        for vmid in sorted(fates, key=lambda vmid: vmid not in ended):
+            if vmid not in ended:
                 freezer.kill(vmid)
-        freezer.resume(ended)
+            if vmid in remaining and not judged[vmid].is_killed:
+                self._note(judged[vmid], fates[vmid])
 
     def _note(self, paused: Paused, fate: Fate) -> None:
         log.info("%s %s", label_of(paused.guest.sid), "goes on" if fate is Fate.RESUME else "is killed")
@@ -216,13 +215,11 @@ class Pausing:
     def give_up(self) -> bool:
         """Kill all paused guests, because the node shuts down. Returns whether it may disarm its watchdog."""
         freezer = self._freezer
-        if not freezer.is_whole:
-            return False
         try:
             for vmid in list(freezer.paused):
                 freezer.kill(vmid)
             is_shared = any(each.guest.ports for each in freezer.paused.values())
-            return not (is_shared or any(map(freezer.has_remains, freezer.paused)))
+            return freezer.is_whole and not (is_shared or any(map(freezer.has_remains, freezer.paused)))
         except OSError as error:
             self._complain(f"can't end this node's paused guests: {error}")
             return False

@@ -424,6 +424,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
             round.change(sid, State.STOPPED)
         return
     lock = LOCKS.get(resource.lock, Lock.KEEP)
+    if target == status.node and lock is Lock.REMOVE:
+        lock = Lock.KEEP  # the node may only have paused the guest, and removes a stale lock itself
     elsewhere = resource.copies is not None and target != status.node
     point = resource.copies.get(target) if elsewhere and resource.copies is not None else None
     _take_over(round, Takeover(sid, status.node, target, lock, point))

@@ -353,7 +353,7 @@ class Host:
             self.pause.settle(liveness, is_unprotected=is_waived or not needed)
         if not self.power:
             return
-        if exit is not None and exit.reason is not Leaving.RESTART and not holds:
+        if exit is not None and exit.reason is not Leaving.RESTART:
             self.has_given_up |= self.pause.give_up()
         step = departure.waiver_step(
             stored=stored,

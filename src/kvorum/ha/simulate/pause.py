@@ -155,7 +155,7 @@ class Pause:
 
     def give_up(self) -> bool:
         """Kill the paused guests for the node's shutdown. Returns whether the node may disarm."""
-        for sid in self.paused if self.is_whole else ():
+        for sid in self.paused:
             self._kill(sid)
         return self.is_whole and self._world.shape.replicas
 
