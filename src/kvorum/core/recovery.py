@@ -9,8 +9,8 @@ Each kind of operation has a ``Finisher``, and pvedaemon's one ``Recovery`` know
             print(item.text)
         await recovery.finish_now(task_log)          # qm disk cleanup
 
-If a finisher fails, it is called again every minute, and whenever the cluster's membership changes, for
-instance when quorum returns. A finisher never runs twice at once.
+If a finisher fails, it is called again every minute, after ``retry_now``, and whenever the cluster's
+membership changes, for instance when quorum returns. A finisher never runs twice at once.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import Reconciler, Signal
+from kvorum.core.reconciler import Reconciler, Signal, Source
 
 log = logging.getLogger(__name__)
 
@@ -146,12 +146,17 @@ class Recovery:
         self._runners = [_Runner(finisher) for finisher in finishers]
         self._attempts: set[asyncio.Task[None]] = set()
         self._added = Signal()
+        self._retries = Signal()
 
     def add(self, *finishers: Finisher) -> None:
         """Append finishers, also while the others run."""
         self.finishers += finishers
         self._runners += map(_Runner, finishers)
         self._added.notify()
+
+    def retry_now(self) -> None:
+        """Call the finishers that wait for a retry, because their obstacle may have gone."""
+        self._retries.notify()
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -170,7 +175,8 @@ class Recovery:
         async with asyncio.TaskGroup() as group:
             async for _ in self._added.watch():
                 for runner in self._runners[started:]:
-                    group.create_task(runner.reconciler(self._store).run(), name=runner.finisher.kind)
+                    reconciler = runner.reconciler(self._store, self._retries.watch)
+                    group.create_task(reconciler.run(), name=runner.finisher.kind)
                 started = len(self._runners)
 
     async def catch_up(self, urgency: Urgency, *, quorate: bool = True) -> None:
@@ -203,7 +209,7 @@ class _Runner:
     last_error: str = ""
     """The last failure that was logged."""
 
-    def reconciler(self, store: Memberships) -> Reconciler:
+    def reconciler(self, store: Memberships, retries: Source) -> Reconciler:
         """Returns the reconciler that makes an attempt now, and whenever the finisher has work."""
         finisher, has_work = self.finisher, self.finisher.needs_recovery
 
@@ -224,7 +230,7 @@ class _Runner:
             return finisher.retry_s or RETRY_S
 
         has_work.set()
-        return Reconciler(finisher.kind, step, on=[memberships])
+        return Reconciler(finisher.kind, step, on=[memberships, retries])
 
     async def attempt(self, task_log: Log | None) -> None:
         """Call ``finish`` once. If it fails (say, on a read-only disk), log the error and request a retry."""

@@ -9,11 +9,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core import reconciler
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.recovery import Recovery
 from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.lifecycle.container_runner import logs_of
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.recalls import Recalls
+from kvorum.lifecycle.silent_guests import SilentGuests
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.lifecycle.vm.ballooning import Ballooning
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
@@ -67,6 +69,20 @@ async def running(manager: GuestManager, host: HostGuests) -> AsyncIterator[None
             yield
     finally:
         host.mark_exiting()
+
+
+@asynccontextmanager
+async def cleaning_up_after_silence(
+    manager: GuestManager, found: FoundRunning, recovery: Recovery
+) -> AsyncIterator[None]:
+    """While the context is open, catch up on the clean-ups that a paused or hanging guest has prevented."""
+
+    def on_end(vmid: int) -> None:
+        found.note_answering(vmid)
+        recovery.retry_now()
+
+    async with reconciler.running(SilentGuests(manager, on_end).reconciler):
+        yield
 
 
 def _kill_leftover_processes() -> None:

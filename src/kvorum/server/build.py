@@ -223,6 +223,7 @@ def build(
         "end of tasks": tasks_service.ended_on_exit(base.tasks),
         "recovery": recovery.running(),
         "guests": guests_service.running(manager, host),
+        "silent guests": guests_service.cleaning_up_after_silence(manager, get(FoundRunning), recovery),
         "lost guests": _left_off(base, manager, host).running(),
         "failed applications": running(FailedApplications(manager, host, base.tasks).reconciler),
         "second runs": running(set_aside_files.second_runs(manager, base.tasks, base.paths.database)),
@@ -396,7 +397,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
         CLUSTER_FILES,
         _crashes(base),
         report_crash=base.report,
-        participants=lambda: [inactive, *participants(), points, arrivals, mounted, tracked],
+        participants=lambda: [inactive, *participants(), points, arrivals, mounted, tracked, found],
         runners=lambda: runners,
     )
     add(GuestManager, manager)
@@ -444,7 +445,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
     incoming = add(Incoming, Incoming(manager, storages, renames, state, lambda: base.services.get(Copies)))
     arrivals: Arrivals = Arrivals(incoming)
     unlock_stopped = stopped_finisher(manager)
-    found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
+    found: FoundRunning = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
     finishers = [
         found.finisher,  # first, because QEMU must let go of the volumes that the others remove
         container_volumes.finisher,  # for the same reason

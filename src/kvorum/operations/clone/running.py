@@ -62,7 +62,7 @@ async def copy_running(
 
 
 async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) -> None:
-    """Cancel a clone's leftover mirror jobs after the daemon has restarted.
+    """Cancel a clone's leftover mirror jobs. The caller holds the guest.
 
     Does nothing if the guest is migrating.
     """

@@ -1,4 +1,4 @@
-"""Cleans up on the source node after a migration was interrupted by a restart of the daemon.
+"""Cleans up on the source node after a migration was interrupted, by an outage or the daemon's restart.
 
 The daemon ends the source's QEMU only if all of the guest's memory was sent and the migration was committed.
 The commit moves the guest's configuration to the target node and removes the lock ``migrate``. An
@@ -20,6 +20,7 @@ from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.handover import settle
 from kvorum.operations.migration.transfer import cancel_disk_jobs
+from kvorum.operations.snapshots.quiesce import resume_if_left_paused
 from kvorum.operations.volumes.settling import MarkedGuests
 from kvorum.qemu import secret, seeding
 from kvorum.qemu.guest import RunningGuest
@@ -119,6 +120,7 @@ async def _end_or_keep(manager: GuestManager, guest: RunningGuest) -> None:
     except KvorumError as error:
         raise GuestError(f"VM {vmid} stays locked (migrate): {error}") from error
     log.info("VM %d: its migration was interrupted; the VM stays on this node", vmid)
+    await resume_if_left_paused(manager, guest)  # the lock has kept that back
 
 
 async def _stop_sending(guest: RunningGuest) -> None:
@@ -128,7 +130,9 @@ async def _stop_sending(guest: RunningGuest) -> None:
         await guest.monitor.execute("migrate_cancel")
     await seeding.end_exports(guest.monitor)
     jobs = [job["device"] for job in await guest.monitor.execute("query-block-jobs")]
-    await cancel_disk_jobs(guest.monitor, [job.removeprefix("mirror-") for job in jobs])
+    # A job that has ended by itself has left its connection to the target.
+    keys = {*guest.config.disks, *(job.removeprefix("mirror-") for job in jobs)}
+    await cancel_disk_jobs(guest.monitor, sorted(keys))
 
 
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:

@@ -642,8 +642,12 @@ class PointsInTime(Participant):
 
     async def prepare(self, operation: Operation) -> None:
         """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""
-        vmid, needs_disks = operation.vmid, operation.kind.rules.disks is not Disks.NOTHING
-        if needs_disks and vmid in self._with_stale_nodes and (host := await disk_host(self._manager, vmid)):
+        if operation.kind.rules.disks is not Disks.NOTHING:
+            await self.retry_removal(operation.vmid)
+
+    async def retry_removal(self, vmid: int) -> None:
+        """Remove the block nodes that an earlier point has left, if any. The caller holds the guest."""
+        if vmid in self._with_stale_nodes and (host := await disk_host(self._manager, vmid)):
             await self._end(host)
 
     async def _watch(self, active: _ActivePoint) -> None:

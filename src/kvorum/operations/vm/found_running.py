@@ -1,10 +1,13 @@
-"""Cleans up the work that an earlier daemon left inside the QEMUs that this daemon has found running.
+"""Cleans up the work that interrupted operations have left inside running QEMUs.
+
+That is due for the QEMUs that a new daemon finds, and for a QEMU that answers again after a pause or a hang.
 
 The two finishers handle each guest in this order, and each holds the guest's mutex meanwhile:
 
 1. ``finisher`` removes frozen views of disks, cancels the mirror jobs of clones, and resumes a guest that was
    left paused. It leaves a migration alone.
-2. ``migrations_finisher`` ends an interrupted migration from this node (``migration.recovery``).
+2. ``migrations_finisher`` ends an interrupted migration from this node (``migration.recovery``). It also
+   follows each migration that has failed, which can't unlock its guest without quorum.
 
 A guest whose QEMU does not answer waits until it does, without delaying the others.
 """
@@ -15,9 +18,9 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.vm.attach import stop_if_half_started
 from kvorum.operations.clone.running import cancel_stale_clone_jobs
@@ -33,11 +36,14 @@ POLL_S = 0.5
 """How long to wait before looking again at a guest that was busy or did not answer."""
 MIGRATION_RETRY_S = 5.0
 
+_BRIEF = (Kind.BACKUP, Kind.READ_DISKS, Kind.CLEAN_UP, Kind.UNFREEZE)
+"""The operations that hold a guest's mutex only briefly."""
+
 _Guests = dict[int, RunningGuest]
 
 
-class FoundRunning:
-    """The guests that were running when the daemon started, until they are cleaned up."""
+class FoundRunning(Participant):
+    """The running guests that may have leftovers, until they are cleaned up."""
 
     def __init__(
         self, manager: GuestManager, hibernator: Hibernator, points: PointsInTime, unlock_stopped: Finisher
@@ -48,6 +54,10 @@ class FoundRunning:
         self._points = points
         self._unlock_stopped = unlock_stopped
         self._unchecked: _Guests = {}
+        self._answering: _Guests = {}
+        """The guests that answer again. Unlike those in ``_unchecked``, this daemon knows their state."""
+        self._not_migrated = set[int]()
+        """The guests whose migration has failed."""
         self._sources: _Guests = {}
         """The guests that have passed ``finisher``, and may have been migrating away."""
         self.finisher = Finisher(
@@ -67,13 +77,44 @@ class FoundRunning:
         )
         self.finisher.needs_recovery.set()
 
+    def note_answering(self, vmid: int) -> None:
+        """Record a guest that answers again. Its QEMU now carries out the commands that have timed out."""
+        if (guest := self._manager.vm(vmid)) is not None and not guest.is_incoming:
+            self._answering[vmid] = guest
+            self.finisher.needs_recovery.set()
+
+    async def finish(self, operation: Operation) -> None:
+        """Record a guest that is still here after its migration."""
+        if operation.kind is Kind.MIGRATE and self._manager.registry.exists(operation.vmid):
+            self._not_migrated.add(operation.vmid)
+            self.migrations_finisher.needs_recovery.set()
+
     async def _finish(self, task_log: Log | None) -> None:
         await self._for_each(self._unchecked, self._clean_up, self.finisher)
+        await self._for_each(self._answering, self._clean_up_answering, self.finisher)
 
     async def _finish_migrations(self, task_log: Log | None) -> None:
+        await self._find_locked()
         await self._for_each(
             self._sources, lambda guest: recover_source(self._manager, guest), self.migrations_finisher
         )
+
+    async def _find_locked(self) -> None:
+        """Pass on the guests that a failed migration has left locked."""
+        manager, vmids = self._manager, set(self._not_migrated)
+        if not vmids:
+            return
+        try:
+            await manager.store.transact((), who="root@pam")  # the write of the lock may still be in flight
+        except (NoQuorum, OutcomeUnknown):
+            self.migrations_finisher.needs_recovery.set()
+            return
+        self._not_migrated -= vmids
+        for vmid in (vmid for vmid in vmids if manager.registry.lock(vmid) == "migrate"):
+            if (guest := manager.vm(vmid)) is not None:
+                self._sources[vmid] = guest
+            else:
+                self._unlock_stopped.needs_recovery.set()
 
     async def _for_each(
         self, guests: _Guests, work: Callable[[RunningGuest], Awaitable[None]], finisher: Finisher
@@ -81,18 +122,26 @@ class FoundRunning:
         """Do ``work`` for all guests at once. A guest stays in ``guests`` until its work has succeeded."""
 
         async def attempt(guest: RunningGuest) -> None:
-            if self._manager.qemu(guest.vmid) is not guest:
+            vmid = guest.vmid
+            if self._manager.vm(vmid) is not guest:
                 self._unlock_stopped.needs_recovery.set()
-            elif guest.responsive.is_set():
+            elif self._is_ready(guest):
                 await work(guest)
             else:
                 finisher.needs_recovery.set()
                 return
-            del guests[guest.vmid]
+            if guests.get(vmid) is guest:
+                del guests[vmid]
 
         for result in await asyncio.gather(*map(attempt, list(guests.values())), return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
+
+    def _is_ready(self, guest: RunningGuest) -> bool:
+        """Returns whether a guest can be cleaned up now. An operation may outlast a pause by hours."""
+        gate = self._manager.gate
+        is_free = (busy := gate.busy(guest.vmid)) is None or busy.kind in _BRIEF
+        return is_free and guest.responsive.is_set() and not gate.pause_of(guest.vmid)
 
     async def _clean_up(self, guest: RunningGuest) -> None:
         manager, vmid = self._manager, guest.vmid
@@ -107,17 +156,27 @@ class FoundRunning:
             self._sources[vmid] = guest
             self.migrations_finisher.needs_recovery.set()
 
+    async def _clean_up_answering(self, guest: RunningGuest) -> None:
+        """Raises ``KvorumError`` if QEMU falls silent again."""
+        manager, vmid = self._manager, guest.vmid
+        async with manager.gate.hold(Operation(Kind.UNFREEZE, vmid, Origin.RECOVERY, "clean up")):
+            if manager.qemu(vmid) is guest:
+                await self._hibernator.resume_left_paused([guest])
+                await self._points.retry_removal(vmid)
+                await cancel_stale_clone_jobs(manager, guest)
+
     async def _pending(self) -> list[Pending]:
         return [
             Pending(f"an interrupted operation has left VM {guest.vmid} paused or frozen", guest.vmid)
-            for guest in self._idle(self._unchecked)
+            for guest in self._idle(self._unchecked | self._answering)
             if guest.record.needs_resume or guest.record.needs_thaw
         ]
 
     async def _pending_migrations(self) -> list[Pending]:
+        failed = {vmid: guest for vmid in self._not_migrated if (guest := self._manager.vm(vmid))}
         return [
             Pending(f"a migration of VM {guest.vmid} was not completed", guest.vmid)
-            for guest in self._idle(self._unchecked | self._sources)
+            for guest in self._idle(self._unchecked | self._sources | failed)
             if self._manager.registry.lock(guest.vmid) == "migrate"
         ]
 
