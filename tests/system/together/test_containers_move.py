@@ -259,6 +259,24 @@ async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
     assert await note(cluster) == "kept"
 
 
+async def test_a_container_starts_again_after_an_outage_during_its_migration(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def lose_quorum(*arguments: object) -> None:
+        for name in ("n2", "n3"):
+            cluster.set_online(name, False)
+
+    await create(cluster, start=1)
+    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", lose_quorum)
+    task = await cluster.wait(await cluster.call("POST", f"{CT}/migrate", {"target": "n2", "restart": 1}))
+    assert not task.succeeded and not cluster.runs_on(200)
+    for name in ("n2", "n3"):
+        cluster.set_online(name, True)
+    async with asyncio.timeout(30):  # a finisher's next regular attempt comes after a minute
+        await until(lambda: cluster.runs_on(200) == "n1" and not cluster["n2"].images())
+    assert not config(cluster).lock
+
+
 async def test_a_task_locks_a_stopped_container_while_it_has_a_shared_volume(
     cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import IntentLog
 from kvorum.core.reconciler import until
@@ -23,6 +23,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.options import SHUTDOWN_S
 
 START_S = 600.0
+UNLOCK_S = 10.0
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -32,7 +33,10 @@ class Record(msgspec.Struct, frozen=True):
 
 
 class Restarts:
-    """Each start is tried once. ``directory`` must not outlive a reboot, after which ``onboot`` decides."""
+    """Each start is tried once, but waits for the end of an outage.
+
+    ``directory`` must not outlive a reboot, after which ``onboot`` decides.
+    """
 
     def __init__(self, manager: GuestManager, peers: Peers, directory: Path) -> None:
         self._manager = manager
@@ -50,11 +54,14 @@ class Restarts:
 
             async def start() -> bool:
                 """Returns whether the start has succeeded."""
-                if intent.record is not None:
+                if intent.record is not None and not errors:
                     try:
                         await self._start(vmid, log)
                     except KvorumError as error:
                         errors.append(error)
+                        if self._must_wait(vmid, error):
+                            log.line(f"CT {vmid} starts as soon as the cluster has quorum again")
+                            return False
                     await durable.in_thread(intent.remove)
                 return not errors
 
@@ -79,14 +86,25 @@ class Restarts:
             )
             log.line(detail(f"CT {vmid} runs on node '{node}'"))
 
+    def _must_wait(self, vmid: int, error: KvorumError) -> bool:
+        """Returns whether an outage has prevented a start, perhaps by the lock that a migration has left."""
+        manager = self._manager
+        is_cut_off = isinstance(error, NoQuorum | OutcomeUnknown) or not manager.store.membership.quorate
+        return manager.running(vmid) is None and (is_cut_off or manager.registry.lock(vmid) == "migrate")
+
     async def _finish(self, record: Record) -> None:
         with contextlib.suppress(TimeoutError):  # the shutdown may still be under way
             async with asyncio.timeout(SHUTDOWN_S):
                 await until(lambda: not self._manager.running(record.vmid), on=[self._manager.changes])
+        registry, changes = self._manager.registry, self._manager.store.on_files("nodes")
+        with contextlib.suppress(TimeoutError):  # another finisher removes the lock
+            await until(lambda: registry.lock(record.vmid) != "migrate", on=[changes], within_s=UNLOCK_S)
         self._manager.gate.check_quorum()
         try:
             await self._start(record.vmid, DaemonLog())
         except KvorumError as error:
+            if self._must_wait(record.vmid, error):
+                raise
             DaemonLog().warn(f"CT {record.vmid} was shut down for a task, and did not start: {error}")
 
 
