@@ -37,6 +37,7 @@ from kvorum.guests.registry import lock_of, path_on
 from kvorum.keep import rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.lifecycle.silent_guests import LOOK_S
 from kvorum.operations.migration import arrival, history_receiver
 from kvorum.operations.migration.arrival import Ending
 from kvorum.operations.migration.copies import Copies
@@ -314,8 +315,8 @@ class Incoming:
     async def _watch(self, session: Session, locked: bool) -> None:
         """Wait until the store shows how the migration has ended, then resume, reboot or discard the guest.
 
-        After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
-        ``abort`` call ends the session first.
+        After an error, tries again every minute, and when the membership changes. This task is cancelled if
+        the source's ``resume`` or ``abort`` call ends the session first.
         """
         vmid = session.request.vmid
 
@@ -335,7 +336,7 @@ class Incoming:
             locked = True  # by the next attempt, the source's lock has reached this node
             return False
 
-        await until(attempt, every_s=RETRY_S)
+        await until(attempt, on=[self._manager.store.watch_membership], every_s=RETRY_S)
 
     async def _wait_for_ending(self, session: Session, locked: bool) -> Ending:
         """Wait until the store shows how the migration has ended, and return that ending.
@@ -388,8 +389,9 @@ class Incoming:
         store, request = self._manager.store, session.request
         if ending in (Ending.UNLOCKED, Ending.MOVED) or (ending is Ending.COMMITTED and not request.online):
             await clock.sleep(STORE_GRACE_S)
-        if session.resumed or session.done:
-            return
+        async with session.resuming:  # a resume that the source has asked for may still fail
+            if session.resumed or session.done:
+                return
         match ending:
             case Ending.CANCELLED | Ending.GONE:
                 has_disks = ending is Ending.CANCELLED or store.membership.is_online(request.source)
@@ -446,6 +448,9 @@ class Incoming:
 
     async def _resume_qemu(self, session: Session, guest: RunningGuest, memory_sent: bool) -> None:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
+        # The silence of a QEMU that HA has paused would look like missing memory.
+        if (pause_of := self._manager.gate.pause_of)(guest.vmid):
+            await until(lambda: not pause_of(guest.vmid), on=[self._manager.changes], every_s=LOOK_S)
         if not memory_sent and not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         if session.request.turn is not None:
