@@ -25,7 +25,7 @@ from kvorum.container.running import RunningContainer
 from kvorum.container.volumes import devices
 from kvorum.container.volumes.service import ContainerVolumes
 from kvorum.core import clock
-from kvorum.core.background import start_task
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.core.ids import VolumeId
@@ -322,16 +322,27 @@ class DiskFailures(Participant):
             error = partial(IoError, key=key, volume=str(volume))
             silence = error(cause=f"no answer for {disk_probe.HANG_S:g} s", at=time.time())
             hang = DiskFailure(error=silence, run=run, hangs=True)
-            timer = asyncio.get_running_loop().call_later(disk_probe.HANG_S, self._note_probe, vmid, hang)
-            try:
-                text = await in_own_thread(partial(disk_probe.read_error, opened.path))
-            finally:
-                timer.cancel()
-            if text:
+            if text := await self._read_error(vmid, opened.path, hang):
                 failed = error(cause=f"read failed: {text}", at=time.time(), is_read=True)
                 self._note_probe(vmid, DiskFailure(error=failed, run=run))
                 return
         self._probed.pop(vmid, None)
+
+    async def _read_error(self, vmid: int, path: Path, hang: DiskFailure) -> str:
+        """Returns the error of a volume's read, or "". Notes ``hang`` if the read takes too long.
+
+        HA's pause excuses both, because a storage that is not marked as shared may still need the network.
+        """
+        pause_of, since = self._manager.gate.pause_of, time.monotonic()
+        reading = asyncio.create_task(in_own_thread(partial(disk_probe.read_error, path)))
+        was_paused = bool(pause_of(vmid))
+        async with cancelled_on_exit(reading):
+            while not (await asyncio.wait([reading], timeout=LOOK_S))[0]:
+                if pause_of(vmid):
+                    was_paused, since = True, time.monotonic()
+                elif time.monotonic() - since >= disk_probe.HANG_S and self._probed.get(vmid) != hang:
+                    self._note_probe(vmid, hang)
+        return "" if was_paused or pause_of(vmid) else reading.result()
 
     def _note_probe(self, vmid: int, failure: DiskFailure) -> None:
         self._probed[vmid] = failure

@@ -14,6 +14,7 @@ import contextlib
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, cast
 
 import msgspec
@@ -305,6 +306,8 @@ class GuestManager:
         assert guest.vmid not in self._running, f"guest {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
         guest.on_change = self.publisher.guest_events.notify
+        if (vm := self.vm(guest.vmid)) is not None:
+            vm.why_frozen = partial(self.gate.pause_of, guest.vmid)
         self.stuck.discard(guest.vmid)
         self.crashes.end(guest.vmid)
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")

@@ -72,6 +72,8 @@ class RunningGuest:
         """The guest's swtpm, which ends together with QEMU."""
         self.status = "prelaunch"
         self.on_change: Callable[[], None] = lambda: None
+        self.why_frozen: Callable[[], str] = lambda: ""
+        """Returns the guest's ``Gate.pause_of``."""
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
         self.io_error: io_errors.IoError | None = None
@@ -129,8 +131,10 @@ class RunningGuest:
 
     @property
     def unresponsive_message(self) -> str:
-        """The error message to show while QEMU does not answer. It advises running ``qm stop``."""
+        """The error message to show while QEMU does not answer. It advises ``qm stop``, except in a pause."""
         pid, vmid = self.process.pid, self.vmid
+        if pause := self.why_frozen():
+            return f"VM {vmid} is {pause}"
         return f"VM {vmid}: QEMU (pid {pid}) is running but does not answer; run 'qm stop {vmid}' to stop it"
 
     @property

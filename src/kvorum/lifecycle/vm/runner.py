@@ -79,6 +79,8 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
         guest = await self._starter.attach(config)
         if guest is None:
             self._starter.files.remove(vmid)
+        elif pause := self._manager.gate.pause_of(vmid):
+            log.info("VM %d: found %s", vmid, pause)
         elif guest.hang:
             log.error("%s", guest.hang)
         else:
