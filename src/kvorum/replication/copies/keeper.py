@@ -22,6 +22,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
+from kvorum.replication.copies.paused_primary import awaits_kill
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.copies.promotion import Promoter
 from kvorum.replication.copies.stray_points import leave_behind
@@ -83,6 +84,9 @@ class CopyKeeper:
     async def _keep(self, vmid: int, replicas: Sequence[Replica], states: Sequence[LastState]) -> None:
         """Do what one guest needs. ``replicas`` and ``states`` may be outdated; they only spare work."""
         store, failovers = self._store, failover.of(self._store, vmid)
+        if awaits_kill(self._manager, vmid):  # the other guests don't wait for that
+            self.finisher.needs_recovery.set()
+            return
         if not await self.tenures.note(vmid):
             self.finisher.needs_recovery.set()
         if any(primary.is_promoted(store, replica) for replica in replicas):

@@ -47,6 +47,7 @@ from kvorum.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.operations.snapshots.disks import present_disks
 from kvorum.replication.copies import old_history
 from kvorum.replication.copies.old_history import OldHistory, exists, is_damaged, reusable_disks
+from kvorum.replication.copies.paused_primary import until_killed
 from kvorum.replication.copies.survey import Reason
 from kvorum.replication.copies.tenures import Tenure, Tenures
 from kvorum.replication.records import failover, holds, primary
@@ -138,6 +139,7 @@ class LastStates(Keeper):
         ``ending`` is a failover that is about to be forgotten. The caller holds the replica of job ``held``.
         """
         store, node = self._manager.store, self._manager.store.node
+        await until_killed(self._manager, vmid)
         is_away = primary.node_of(store, vmid) != node
         own = [each for each in failover.of(store, vmid) if each.settled and each.source == node]
         for each in own if is_away else filter(None, [ending]):
