@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -99,26 +100,32 @@ class BackupJobs:
 
     async def _run_and_report(self, job: BackupJob, command: str, task_log: TaskLog, who: str) -> None:
         results: list[Result] = []
+        notify = partial(self._notify_ended, job, results, command, self._reporter.overtaken())
         try:
             await self._back_up_all(job, command, task_log, who, results)
         except asyncio.CancelledError:
-            await asyncio.shield(self._notify_ended(job, results, command, "interrupted by signal"))
+            await asyncio.shield(notify("interrupted by signal"))
             raise
         except Exception as error:
-            await self._notify_ended(job, results, command, describe_unexpected(error))
+            await notify(describe_unexpected(error))
             raise
-        await self._notify_ended(job, results, command)
+        await notify("")
         if failed := [str(result.vmid) for result in results if not result.file]:
             failure = BackupError("job errors").because(ErrorCode.BACKUP_FAILED, vmids=", ".join(failed))
             raise failure.with_cause(results[0].cause if len(results) == 1 else None)
 
     async def _notify_ended(
-        self, job: BackupJob, results: list[Result], command: str, error: str = ""
+        self,
+        job: BackupJob,
+        results: list[Result],
+        command: str,
+        overtaken: Callable[[], set[int]],
+        error: str,
     ) -> None:
         try:
             scope = Scope(job.vmids, job.options.storage)
             await self._reporter.notify_ended(job.recipients, results, command, error, scope)
-            saved = {result.vmid for result in results if result.file}
+            saved = {result.vmid for result in results if result.file} | overtaken()
             failed = [vmid for vmid in job.vmids if vmid not in saved]
             if not job.options.job_id:  # a call on the wrong node says nothing about a guest's backups
                 here = (None, self._manager.store.node)
@@ -201,6 +208,7 @@ class BackupJobs:
         environment = {"VMTYPE": type.api, "HOSTNAME": "", **self._backups.hook_environment(options)}
         hook = HookScript(options.script, log.line, environment)
         hook_args = options.mode, str(vmid)
+        overtaken = self._reporter.overtaken()
         try:
             config = self._manager.registry.config(vmid)
             name = config.name
@@ -215,8 +223,9 @@ class BackupJobs:
                 await job.twins.owe(vmid, target.volid, options, log)
             size, disks = await self._backups.back_up(vmid, target, hook, log, who)
             # The backup is good, even if a later step fails.
-            await self._reporter.record_success(vmid, start_time, options, disks, target.order)
-            await self._backups.prune(vmid, target, log)
+            if vmid not in overtaken():
+                await self._reporter.record_success(vmid, start_time, options, disks, target.order)
+                await self._backups.prune(vmid, target, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(
                 task_lines.result(

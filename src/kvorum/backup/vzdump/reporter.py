@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -57,6 +57,23 @@ class BackupReporter:
         """Record that the backups of these guests have just failed. ``job`` is empty for a run by hand."""
         if vmids:
             await self._record(vmids, job, {}, last_failure=time.time())
+
+    def overtaken(self) -> Callable[[], set[int]]:
+        """Returns a function that lists the guests that other nodes have backed up since this call.
+
+        A backup can outlast a pause of HA, during which another node takes its guest over.
+        """
+        before = last_backups(self._store)
+
+        def overtaken() -> set[int]:
+            return {
+                vmid
+                for vmid, new in last_backups(self._store).items()
+                if new.node not in ("", self._store.node)
+                and new.last_success != before.get(vmid, BackupState()).last_success
+            }
+
+        return overtaken
 
     def has_failed(self, vmid: int, job: str) -> bool:
         """Returns whether a guest's last backup has failed, or its last one by this job."""
