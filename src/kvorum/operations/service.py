@@ -15,12 +15,11 @@ from kvorum.lifecycle.container_runner import logs_of
 from kvorum.lifecycle.host_boot import HostGuests
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.lifecycle.recalls import Recalls
-from kvorum.lifecycle.silent_guests import SilentGuests
 from kvorum.lifecycle.vm.attach import attach_all
 from kvorum.lifecycle.vm.ballooning import Ballooning
 from kvorum.lifecycle.vm.usb_watch import UsbWatch
 from kvorum.operations.migration.target import Incoming
-from kvorum.operations.vm.found_running import FoundRunning
+from kvorum.operations.vm.found_running import FoundRunning, SilentGuests
 from kvorum.operations.vm.late_removals import LateRemovals
 from kvorum.placement import offers
 from kvorum.qemu.host_resources import SystemHostResources

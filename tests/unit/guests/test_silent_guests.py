@@ -8,7 +8,7 @@ import pytest
 from driven_clock import elapse, settle
 
 from kvorum.core.reconciler import Signal, running
-from kvorum.lifecycle.silent_guests import LOOK_S, SilentGuests
+from kvorum.operations.vm.found_running import LOOK_S, SilentGuests
 
 
 @pytest.mark.parametrize("silence", ["hang", "pause", "pause and kill"])

@@ -37,7 +37,6 @@ from kvorum.guests.registry import lock_of, path_on
 from kvorum.keep import rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.silent_guests import LOOK_S
 from kvorum.operations.migration import arrival, history_receiver
 from kvorum.operations.migration.arrival import Ending
 from kvorum.operations.migration.copies import Copies
@@ -76,6 +75,8 @@ ORPHAN_S = 180.0
 If two checks in a row find the migration abandoned, the target ends the QEMU that waits for the guest. The
 interval is long enough for a working source to move the guest's configuration to the target.
 """
+PAUSED_S = 1.0
+"""How often the target checks whether HA's pause has ended, in case no event tells it."""
 DISCARD_S = 30.0
 """How long a failover waits for the removal of the QEMU and the disks that a migration has left."""
 
@@ -450,7 +451,7 @@ class Incoming:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
         # The silence of a QEMU that HA has paused would look like missing memory.
         if (pause_of := self._manager.gate.pause_of)(guest.vmid):
-            await until(lambda: not pause_of(guest.vmid), on=[self._manager.changes], every_s=LOOK_S)
+            await until(lambda: not pause_of(guest.vmid), on=[self._manager.changes], every_s=PAUSED_S)
         if not memory_sent and not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
         if session.request.turn is not None:

@@ -19,6 +19,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
+from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import Finisher, Log, Pending, Urgency
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.lifecycle.manager import GuestManager
@@ -35,6 +36,8 @@ STEP_DEADLINE_S = 10.0
 POLL_S = 0.5
 """How long to wait before looking again at a guest that was busy or did not answer."""
 MIGRATION_RETRY_S = 5.0
+LOOK_S = 1.0
+"""How often a pause is checked. Its end is announced only while pvedaemon is connected to pve-ha-lrm."""
 
 _BRIEF = (Kind.BACKUP, Kind.READ_DISKS, Kind.CLEAN_UP, Kind.UNFREEZE)
 """The operations that hold a guest's mutex only briefly."""
@@ -183,6 +186,30 @@ class FoundRunning(Participant):
     def _idle(self, guests: _Guests) -> list[RunningGuest]:
         running, busy = self._manager.running, self._manager.gate.busy
         return [guest for vmid, guest in guests.items() if running(vmid) is guest and not busy(vmid)]
+
+
+class SilentGuests:
+    """Tells when a guest answers again, after HA has paused it or after its QEMU has hung.
+
+    An operation can't undo its work in such a guest, and the gate refuses the finishers during a pause.
+    """
+
+    def __init__(self, manager: GuestManager, on_end: Callable[[int], None]) -> None:
+        """``on_end`` gets the id of a guest that is no longer silent. The guest may have been killed."""
+        self._manager = manager
+        self._on_end = on_end
+        self._silent = set[int]()
+        sources = [manager.changes, manager.publisher.states.watch]
+        self.reconciler = Reconciler("silent guests", self._look, on=sources)
+
+    async def _look(self) -> float | None:
+        guests, before = self._manager.all_running(), self._silent
+        # A pause outlasts a killed guest.
+        paused = set(filter(self._manager.gate.pause_of, before.union(guest.vmid for guest in guests)))
+        self._silent = paused.union(guest.vmid for guest in guests if guest.hang)
+        for vmid in sorted(before - self._silent):
+            self._on_end(vmid)
+        return LOOK_S if paused else None
 
 
 async def _log_errors(vmid: int, step: Awaitable[None]) -> None:
