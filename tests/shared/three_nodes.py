@@ -218,6 +218,7 @@ class Node(Peers):
             self.store, self.paths, _Descriptors("unused", {}), timing=TIMING, watchdog=str(watchdog),
             clock=cluster.clock,
         )  # fmt: skip
+        _report_as_on_a_server(lrm)
         crm = Crm(
             self.store, self.paths.run / SOCKET, timing=TIMING, clock=cluster.clock,
             on_event=lambda event: log.warning("HA on %s: %s", self.name, sentence(event)),
@@ -350,6 +351,17 @@ class Node(Peers):
             raise Unreachable(f"can't reach node '{node}'")
         identity = Identity(f"{self.name}@node", node=self.name)
         return await self._cluster[node].answer(identity, verb, path, parameters, max(timeout, DEADLINE_S))
+
+
+def _report_as_on_a_server(lrm: Lrm) -> None:
+    """Keep the lack of cgroups out of the node's report. The node still can't pause, and does not try."""
+    report = lrm._pausing.report
+
+    def without_cgroups() -> reports.PauseReport:
+        found = report()
+        return msgspec.structs.replace(found, obstacle="") if "cgroups" in found.obstacle else found
+
+    lrm._pausing.report = without_cgroups  # type: ignore[method-assign]
 
 
 def _report_crash(request: asyncio.Task[object]) -> None:

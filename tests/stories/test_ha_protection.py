@@ -100,10 +100,10 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     assert "target" not in (await outlook(cluster, "n1"))["guests"][0]
 
     await cluster["n3"].kill()
-    assert (await outlook(cluster, "n2"))["resets"][0]["node"] == "n1"
+    assert (await outlook(cluster, "n2"))["pauses"][0]["node"] == "n1"
     assert not (await outlook(cluster, "n2"))["shutdown_resets"]
     assert not (await outlook(cluster, "n3"))["online"]
-    assert "n1 is reset" in (await status(cluster, "lrm:n2"))["kvorum-trouble"]
+    assert "n1 pauses its HA guests" in (await status(cluster, "lrm:n2"))["kvorum-trouble"]
     assert "ha-no-majority" in await problems(cluster)
 
 

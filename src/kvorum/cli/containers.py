@@ -124,6 +124,8 @@ def _running(vmid: str) -> int:
     if status.get("status") != "running":
         raise CommandFailure(f"CT {number} not running; start it with 'pct start {number}'")
     if status.get("qmpstatus") == "paused":
+        if status.get("kvorum-ha-paused"):
+            raise CommandFailure(f"CT {number} is {status.get('kvorum-trouble')}")
         remedy = status.get("kvorum-trouble") or f"run 'pct resume {number}' first"
         raise CommandFailure(f"CT {number} is paused; {remedy}")
     return number

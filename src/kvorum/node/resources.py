@@ -30,6 +30,7 @@ _OWN_FIELDS = {
     "recovered_from": "kvorum-recovered-from",
     "trouble": "kvorum-trouble",
     "crashed": "kvorum-crashed",
+    "ha_paused": "kvorum-ha-paused",
 }
 
 
@@ -68,6 +69,8 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
     crashed: int | UnsetType = UNSET
     """When a stopped guest has crashed, in Unix seconds."""
     recovered_from: str | UnsetType = UNSET
+    ha_paused: int | UnsetType = UNSET
+    """1 while HA has paused the guest, because its node has no majority."""
 
 
 _OwnNodeFields = TypedDict(
@@ -194,6 +197,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
         recovered_from=note.recovered_from,
         trouble=record.problem or UNSET,
         crashed=record.crashed or UNSET,
+        ha_paused=int(record.ha_paused) or UNSET,
     )
 
 

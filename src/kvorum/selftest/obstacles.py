@@ -61,9 +61,9 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
     others = survivors(node, (await present_shape(store))[0], situation)
     if not others.quorate:
         found.append(f"The cluster has no quorum without {node}. It needs a third node or a working QDevice.")
-    elif others.resets:
-        names = ", ".join(each.node for each in others.resets)
-        found.append(f"Without {node}, HA would also reset {names}. Run on every node: {ENABLE}")
+    elif hit := [each.node for each in others.resets] + [each.node for each in others.pauses]:
+        names = ", ".join(hit)
+        found.append(f"Without {node}, HA would stop the guests of {names} too. Run on every node: {ENABLE}")
     elif situation.armed - {node} and (configuration := configuration_of(store)):
         found += late_qdevice_warnings(configuration, Timing())
     if node == store.node:

@@ -64,7 +64,7 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "no-failover": "the VM did not run on another node within {seconds} s; see 'ha-manager status'",
         "lost": "lost {lost} of {count} flushed writes; the disk or its controller ignores flushes",
         "unreadable": "the VM does not start after the power cut; the disk may ignore flushes: {error}",
-        "too-risky": "the node was left alone, because a fault in the network could reset other nodes too",
+        "too-risky": "the node was left alone, because a fault in the network could stop other nodes' guests",
         "stays-off": "the node has not booted within {seconds} s",
         "unclean": "the clean-up has not ended on {nodes}, and goes on; the system log there says why",
     },

@@ -243,6 +243,7 @@ def ha(base: Base) -> Part:
         on=[store.on_files("ha/", "replication.cfg", "datacenter.cfg")],
     )
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store), every_s=TICK_S)
+    services.checks.add("ha-pause", partial(ha_problems.pause_problems, store), every_s=TICK_S)
     services.checks.add(
         "ha-resets",
         partial(ha_problems.reset_problems, store, base.paths.state),

@@ -149,11 +149,11 @@ async def test_a_drill_considers_what_else_could_fail(
         found = await obstacles.on_this_node(Mock(store=nodes.store, service=lambda kind: service))
         assert "server of storage 'san'" in "".join(found)
     monkeypatch.setattr(obstacles, "configuration_of", lambda store: cluster(2, "", 10000))
-    assert "resets the other node" not in await plan()
+    assert "the other node pauses" not in await plan()
     await nodes.create(100, "n1")
     await nodes.manage(100)
     await until(lambda: "n1" in nodes["n1"].service(Prospects).situation().armed)
-    assert "resets the other node" in await plan()
+    assert "the other node pauses" in await plan()
 
 
 async def test_only_the_test_vms_are_touched_and_kept_quiet(

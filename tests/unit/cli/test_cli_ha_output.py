@@ -127,3 +127,16 @@ def test_ha_manager_outlook_names_resets_stopped_guests_and_the_data_at_risk() -
         "\t\tIts replica has everything.",
         "\toff, and not available until it is back: 102",
     ]
+
+
+def test_ha_manager_outlook_names_the_pauses_and_why_a_node_is_reset_instead() -> None:
+    row = {
+        "node": "n3", "guests": [], "shutdown": "wait", "reboot": "wait",
+        "resets": [{"node": "n1", "guests": [200], "reason": "It has a NAS."}],
+        "pauses": [{"node": "n2", "guests": [100, 101]}],
+    }  # fmt: skip
+    assert ha.outlook([row], PRESENTATION).splitlines()[1:4] == [
+        "\tn1 is reset by its watchdog, with its guests 200",
+        "\t\tIt can't pause its HA guests. It has a NAS.",
+        "\tn2 pauses its HA guests 100, 101",
+    ]

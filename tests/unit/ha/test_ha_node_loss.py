@@ -116,10 +116,10 @@ def test_a_node_that_loses_its_lease_with_the_failed_one_is_named_with_all_its_g
 ) -> None:
     now = replace(
         NOW, lrms=frozenset(lrms.split()), crms=frozenset({crms}), armed=frozenset({"n1", "n2"}),
-        running={"n2": [301, 300]},
+        running={"n2": [301, 300]}, pause_obstacles={"n2": "It can't."},
     )  # fmt: skip
     others = survivors("n1", shape, now)
-    assert others == (quorate, can_recover, (Reset("n2", (300, 301)),) if is_reset else ())
+    assert others == (quorate, can_recover, (Reset("n2", (300, 301), "It can't."),) if is_reset else (), ())
     assert node_loss("n1", OUTLOOK, [], now, others).guests[0].target == ("n2" if can_recover else "")
 
 
@@ -128,3 +128,10 @@ def test_a_guest_whose_replica_is_too_old_can_still_migrate(cause: Cause, immova
     outlook = Outlook("n1", {}, {"vm:100": Finding(cause, "Why.")})
     fate = node_loss("n1", outlook, [], NOW, Survivors(True, True, ())).guests[0]
     assert fate == Fate(100, "", Finding(cause, "Why."), immovable)
+
+
+def test_a_node_that_can_pause_is_named_with_its_ha_guests_and_is_not_reset() -> None:
+    both = frozenset({"n1", "n2"})
+    now = replace(NOW, lrms=both, crms=both, armed=both, running={"n2": [300, 100]})
+    loss = node_loss("n1", OUTLOOK, [], now, survivors("n1", Shape(voters(True, True)), now))
+    assert (loss.resets, loss.pauses) == ((), (("n2", (100,)),))

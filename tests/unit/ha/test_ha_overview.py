@@ -7,12 +7,13 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.core.findings import Finding
 from kvorum.guests.config.values import Startup
 from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
 from kvorum.ha.start_queue import StartQueue, advance
 from kvorum.ha.status.overview import Facts, Row, overview, shown_state
-from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
+from kvorum.ha.status.reports import CrmReport, Lost, LrmReport, PauseReport
 
 AT = 1_700_000_000
 WHEN = time.ctime(AT)
@@ -141,3 +142,14 @@ def test_without_quorum_the_status_gives_the_reason_and_its_remedy() -> None:
     reason = "waiting for n2; start them, or, if they are lost permanently, run: pvecm adopt"
     quorum = overview(replace(FACTS, quorate=False, quorum_reason=reason))[0]
     assert quorum["status"] == "No quorum!" and str(quorum["kvorum-trouble"]).endswith("pvecm adopt")
+
+
+def test_a_paused_guest_is_said_to_be_paused_and_its_node_is_not_idle() -> None:
+    lrms = {**FACTS.lrms, "n2": LrmReport("idle", Mode.ACTIVE, AT, pause=PauseReport(paused=("vm:100",)))}
+    record = ManagerStatus(resources={"vm:100": Status(State.STARTED, "n2")})
+    shortages = {"vm:100": Finding("replica", "No other node has a replica.")}
+    rows = {row["id"]: row for row in overview(replace(FACTS, lrms=lrms, record=record, shortages=shortages))}
+    assert rows["service:vm:100"]["kvorum-trouble"] == "vm:100 is paused by HA, because n2 has no majority."
+    assert rows["service:vm:100"]["kvorum-paused"] and "kvorum-lacks" not in rows["service:vm:100"]
+    assert rows["lrm:n2"]["status"] == f"n2 (active, watchdog active, {WHEN})"
+    assert rows["lrm:n2"]["kvorum-pauses"] and not rows["lrm:n1"]["kvorum-pauses"], "n1 has Kvorum 0.6"

@@ -17,7 +17,8 @@ from kvorum.ha.model import Mode
 from kvorum.ha.settings.config import FENCING, RESOURCES
 from kvorum.ha.status import problems
 from kvorum.ha.status.problems import fence_problems, reset_problems, watchdog_problems
-from kvorum.ha.status.reports import LRM, LateReset, LrmReport, WatchdogReport, encode
+from kvorum.ha.status.reports import LRM, LateReset, LrmReport, PauseReport, WatchdogReport, encode
+from kvorum.store import Member, Membership
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'
 
@@ -60,6 +61,21 @@ async def test_a_long_lease_during_the_upgrade_is_no_problem(reason: str) -> Non
     store = await reporting()
     await store.write(late_resets.path("n1"), msgspec.json.encode(LateReset(333.0, reason, 328.0)))
     assert await watchdog_problems(store) == [] and late_resets.unwanted(store, ["n1"]) == {}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "state", "obstacle", "is_listed"),
+    [(2, "active", "A NAS.", True), (2, "active", "", False), (2, "idle", "A NAS.", False),
+     (1, "active", "A NAS.", False)],
+)  # fmt: skip
+async def test_a_node_that_would_be_reset_has_a_notice_with_the_reason(
+    nodes: int, state: str, obstacle: str, is_listed: bool
+) -> None:
+    members = tuple(Member(f"n{id}", id, "", True) for id in range(1, nodes + 1))
+    store = MemoryStore("n1", Membership("lab", members, True, 1))
+    await store.publish(LRM, encode(LrmReport(state, Mode.ACTIVE, 0, pause=PauseReport(obstacle))), 60)
+    found = [(each.code, each.severity, each.values) for each in await problems.pause_problems(store)]
+    assert found == is_listed * [("ha-cannot-pause", Severity.NOTICE, {"node": "n1", "reason": "A NAS."})]
 
 
 async def reset_node(folder: Path, links: int, options: str, timing: str, age_s: float = 0.0) -> MemoryStore:

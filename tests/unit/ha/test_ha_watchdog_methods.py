@@ -175,7 +175,7 @@ async def test_a_node_whose_vote_keeps_others_alive_is_not_reset(
     active = {"n2": LrmReport("active", Mode.ACTIVE, 1)}
     monkeypatch.setattr(watchdogs, "lrm_reports", lambda store: {**lrm_reports(store), **active})
     assert await full("GET", TEST) == "n1"
-    with pytest.raises(KvorumError, match="would also reset n2"):
+    with pytest.raises(KvorumError, match="would also pause the HA guests of n2"):
         await reduced("POST", TEST, force=1)
 
 

@@ -29,7 +29,7 @@ def ctx(monkeypatch):
     ctx.status, ctx.lrm = Mock(resources={}, maintenance=()), Mock(watchdog=Mock(problem=""))
     for name, fake in {
         "present_shape": AsyncMock(return_value=(None, True)),
-        "survivors": Mock(return_value=Mock(quorate=True, resets=())),
+        "survivors": Mock(return_value=Mock(quorate=True, resets=(), pauses=())),
         "has_ha": lambda store: True,
         "read_status": lambda store: ctx.status,
         "lrm_reports": lambda store: {"n2": ctx.lrm},
@@ -86,7 +86,7 @@ async def test_a_new_obstacle_calls_the_power_cut_off(ctx, monkeypatch, cause):
     if cause == "Ceph":
         obstacles.fragility.side_effect = ["", "OSD_DOWN"]
     else:
-        obstacles.survivors.side_effect = [Mock(resets=()), Mock(quorate=False)]
+        obstacles.survivors.side_effect = [Mock(resets=(), pauses=()), Mock(quorate=False)]
     session = Mock(ctx=ctx, store=ctx.store, save=AsyncMock())
     with pytest.raises(KvorumError, match=f"leave node 'n2' on: .*{cause}"):
         await drill.Drill(session, "pull-plug", "n2", iter(()))._fail(failure.Sightings(PULSE, 0))

@@ -735,6 +735,8 @@ export interface Answers {
       comment?: string;
       "kvorum-state"?: string;
       "kvorum-watchdog"?: "active" | "standby" | "released";
+      "kvorum-pauses"?: 0 | 1;
+      "kvorum-paused"?: 0 | 1;
       "kvorum-trouble"?: string;
       "kvorum-error"?: string;
       "kvorum-lacks"?: string;
@@ -1316,6 +1318,7 @@ export interface Answers {
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
       "kvorum-recovered-from"?: string;
+      "kvorum-ha-paused"?: number;
     } | {
       "kvorum-maintenance"?: 0 | 1;
       "kvorum-away"?: "reboot" | "off" | "sleep";
@@ -1714,7 +1717,8 @@ export interface Answers {
         };
         immovable?: string;
       }>;
-      resets: Array<{ node: string; guests: Array<number> }>;
+      resets: Array<{ node: string; guests: Array<number>; reason?: string }>;
+      pauses: Array<{ node: string; guests: Array<number> }>;
       shutdown_resets: 0 | 1;
     }>;
   };
@@ -3652,6 +3656,7 @@ export interface Answers {
       "kvorum-application"?: 0 | 1;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-ha-paused"?: 0 | 1;
       "kvorum-last-crash"?: {
         time: number;
         cause: "killed" | "signal" | "exit" | "reboot-failed" | "unknown";
@@ -4122,6 +4127,7 @@ export interface Answers {
       "running-qemu"?: string;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-ha-paused"?: 0 | 1;
       "kvorum-last-crash"?: {
         time: number;
         cause: "killed" | "signal" | "exit" | "reboot-failed" | "unknown";
@@ -4555,6 +4561,7 @@ export interface Answers {
         "kvorum-trouble"?: string;
         "kvorum-crashed"?: number;
         "kvorum-recovered-from"?: string;
+        "kvorum-ha-paused"?: number;
       } | {
         id: string;
         type: "storage";
@@ -4765,6 +4772,7 @@ export interface Events {
     "kvorum-trouble"?: string;
     "kvorum-crashed"?: number;
     "kvorum-recovered-from"?: string;
+    "kvorum-ha-paused"?: number;
   } | {
     "kvorum-maintenance"?: 0 | 1;
     "kvorum-away"?: "reboot" | "off" | "sleep";

@@ -29,6 +29,7 @@ import { GuestIcon, guestState, StateText } from "../tree/icons";
 import {
   isNamed,
   isOffline,
+  isPausedByHa,
   isVm,
   reportsMemory,
   shownState,
@@ -151,6 +152,11 @@ function View({ guest: listedGuest, cluster, tab }: Props & { tab: Tab<"guest"> 
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
       {status.error && isLive && <ReadFailure error={status.error} />}
+      {isPausedByHa(guest) && (
+        <Alert isInline variant="warning" title={t.guest.pausedByHa(guest.node)}>
+          {t.guest.pausedByHaText}
+        </Alert>
+      )}
       {!reachable && guest.state !== "template" && !isRecoveredByHa(guest) && (
         <Recovery guest={guest} cluster={cluster} />
       )}

@@ -1,13 +1,16 @@
 /** Decides which of the selected guests an action on many guests reaches. Pure. */
 
 import type { May } from "../api/rights";
-import { isHibernated, type Guest } from "../tree/model";
+import { isHibernated, isPausedByHa, type Guest } from "../tree/model";
 
 export const BULK_ACTIONS = ["start", "shutdown", "migrate", "backup", "protect", "tags", "pool"] as const;
 export type BulkAction = (typeof BULK_ACTIONS)[number];
 
 const RULES: Record<BulkAction, [privilege: string, suits: (guest: Guest) => boolean]> = {
-  start: ["VM.PowerMgmt", ({ state }) => state === "stopped" || state === "paused"],
+  start: [
+    "VM.PowerMgmt",
+    (guest) => guest.state === "stopped" || (guest.state === "paused" && !isPausedByHa(guest)),
+  ],
   shutdown: ["VM.PowerMgmt", ({ state }) => state === "running"],
   migrate: ["VM.Migrate", (guest) => guest.state !== "unknown" && !isHibernated(guest)],
   backup: ["VM.Backup", (guest) => guest.state !== "unknown"],

@@ -53,3 +53,12 @@ test("a hibernated guest can only be resumed, managed by HA or removed", () => {
     "resume! ha remove",
   );
 });
+
+test("a guest that HA has paused can only be stopped", () => {
+  const paused: Guest = {
+    ...guest("paused"),
+    resource: { id: "qemu/100", type: "qemu", "kvorum-ha-paused": 1 },
+  };
+  const offered = choicesFor(paused, clusterOf(2)).filter(({ possible }) => possible);
+  expect(offered.map(({ action }) => action)).toEqual(["stop"]);
+});

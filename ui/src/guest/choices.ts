@@ -1,7 +1,15 @@
 /** Lists the actions that a guest's buttons and the tree's menu offer. Pure. */
 
 import type { PowerAction } from "../api/actions";
-import { hasCrashed, hasPeers, isHibernated, isVm, type Cluster, type Guest } from "../tree/model";
+import {
+  hasCrashed,
+  hasPeers,
+  isHibernated,
+  isPausedByHa,
+  isVm,
+  type Cluster,
+  type Guest,
+} from "../tree/model";
 
 export type GuestAction = PowerAction | "migrate" | "protect" | "ha" | "clone" | "template" | "remove";
 
@@ -33,7 +41,8 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   const hibernated = isHibernated(guest);
   const startAction = hibernated || guest.state === "paused" ? "resume" : "start";
   const choice = (action: GuestAction, fitsState: boolean) => {
-    const possible = fitsState && (guest.state !== "starting" || WHILE_STARTING.has(action));
+    const isHeld = isPausedByHa(guest) && action !== "stop";
+    const possible = fitsState && !isHeld && (guest.state !== "starting" || WHILE_STARTING.has(action));
     return {
       action,
       possible,

@@ -10,8 +10,16 @@ import { useText } from "../i18n/text";
 import { SyncLine, useSyncJobs } from "../replication/sync";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import { absenceOf, isOffline, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
-import { fatesOf, outcomeText, nameOf, remarksOf, withoutQuorumText, type Fate } from "./model";
+import { absenceOf, isOffline, labelsOf, type Cluster, type Guest } from "../tree/model";
+import {
+  fatesOf,
+  outcomeText,
+  nameOf,
+  remarksOf,
+  withoutQuorumText,
+  type ArmedNode,
+  type Fate,
+} from "./model";
 import { useArmedNodes } from "./status";
 
 const FIRST_NODES = 6;
@@ -28,7 +36,7 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
   const [showsAll, setShowsAll] = useState(false);
   if (rows.length < 2) return null;
   const harmOf = (row: NodeOutlook) =>
-    isOffline(cluster, row.node) || !row.quorate || row.resets?.length
+    isOffline(cluster, row.node) || losesMajority(row)
       ? guests.length + 1
       : fatesOf(row).filter((fate) => !startsElsewhere(fate)).length;
   const sorted = rows.length > FIRST_NODES ? rows.toSorted((a, b) => harmOf(b) - harmOf(a)) : rows;
@@ -91,10 +99,13 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
 
 const startsElsewhere = ({ target }: Fate): boolean => target !== undefined;
 
+const losesMajority = (row: NodeOutlook): boolean =>
+  !row.quorate || Boolean(row.resets?.length) || Boolean(row.pauses?.length);
+
 /** Says what happens to the other nodes if they lose their majority with the row's node. */
-function NoMajority({ row, armed }: { row: NodeOutlook; armed: readonly Node[] }) {
+function NoMajority({ row, armed }: { row: NodeOutlook; armed: readonly ArmedNode[] }) {
   const t = useText();
-  if (row.quorate && !row.resets?.length) return null;
+  if (!losesMajority(row)) return null;
   const others = armed.filter(({ name }) => name !== row.node);
   return (
     <p className="kv-bad">

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { HaRow, HaRule } from "../api/ha";
 import { en } from "../i18n/en";
-import type { Guest } from "../tree/model";
+import type { Guest, Node } from "../tree/model";
 import {
   byPriority,
   outcomeText,
@@ -13,6 +13,8 @@ import {
   stateLabel,
   waitReason,
   awaitsConfirmation,
+  armedNodes,
+  withoutQuorumText,
 } from "./model";
 
 const NODES = [
@@ -232,4 +234,27 @@ test("a guest's outcome is shown with its cause", () => {
     "starts on n2: no other node has enough free memory",
   );
   expect(outcomeText({ vmid: 100, cause: "news" }, en)).toBe("stays off: news");
+});
+
+test("without quorum, a node is said to pause its HA guests, or to restart with all its guests", () => {
+  const guests = [
+    { type: "qemu", vmid: 100, name: "web", state: "running", resource: { hastate: "started" } },
+    { type: "qemu", vmid: 101, name: "db", state: "running", resource: {} },
+  ];
+  const nodes = [{ name: "n1", state: "online", guests } as unknown as Node];
+  const lrm: HaRow = { type: "lrm", node: "n1", status: "", timestamp: 1, "kvorum-watchdog": "active" };
+  const text = (rows?: HaRow[]) => withoutQuorumText(armedNodes(rows, nodes), en);
+  expect(text([{ ...lrm, "kvorum-pauses": 1 }])).toContain(
+    "pauses its guests on n1: 100 web. Guests outside",
+  );
+  expect(text([lrm])).toContain("restarts n1, and its VMs stop: 100 web, 101 db.");
+  expect(text()).toContain("restarts a node that can't pause");
+});
+
+test("a guest that HA has paused waits for quorum", () => {
+  const row: HaRow = { type: "service", sid: "vm:100", node: "n1", status: "", state: "started" };
+  const ha = readHa([{ ...row, "kvorum-paused": 1 }], NODES);
+  expect(ha.managed.map((each) => [each.state, waitReason(each, ha, en)])).toEqual([
+    ["paused", en.ha.waits.quorum],
+  ]);
 });

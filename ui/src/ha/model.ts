@@ -15,7 +15,7 @@ import type {
 import type { Cause } from "../api/client";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
-import { labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { labelOf, isPausedByHa, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 
 /** The states that an administrator can request for a guest. */
 export const REQUESTS = ["started", "stopped", "disabled", "ignored"] as const;
@@ -86,7 +86,7 @@ function readManaged(row: HaRow): ManagedGuest {
   return {
     ...readSettings(row, row.request_state),
     node: row.node ?? "",
-    state: row.state ?? "",
+    state: row["kvorum-paused"] ? "paused" : (row.state ?? ""),
     shortage: row["kvorum-lacks"],
     lack: [row["kvorum-lacks"], row["kvorum-waits"]?.cause].includes("fit")
       ? row["kvorum-trouble"]
@@ -160,7 +160,7 @@ export function waitReason(
   if (reason !== undefined) return reason;
   if (SETTLED.has(state)) return undefined;
   if (state === "error") return waits.error;
-  if (!ha.quorate) return waits.quorum;
+  if (!ha.quorate || state === "paused") return waits.quorum;
   if (ha.disarmed) return waits.armed;
   if (!ha.master?.alive) return waits.master;
   if (state === "fence") {
@@ -196,28 +196,47 @@ export function awaitsConfirmation({ state, node, fencing, waits }: ManagedGuest
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
 }
 
-export type ArmedNode = Node;
+/** A node whose HA guests stop without quorum. `pauses` is undefined if HA's status is unknown. */
+export type ArmedNode = Node & { pauses: boolean | undefined };
 
 /**
- * Returns the online nodes that their watchdogs reset when they lose quorum.
+ * Returns the online nodes that pause their HA guests, or are reset, when they lose quorum.
  * Without HA's status, these are the nodes on which HA runs a guest.
  */
 export function armedNodes(rows: readonly HaRow[] | undefined, nodes: readonly Node[]): ArmedNode[] {
-  return nodes.filter(({ name, state, guests }) => {
-    if (state === "offline") return false;
+  return nodes.flatMap((node): ArmedNode[] => {
+    if (node.state === "offline") return [];
     const report = rows?.find(
-      (row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined,
+      (row) => row.type === "lrm" && row.node === node.name && row.timestamp !== undefined,
     );
-    if (report) return report["kvorum-watchdog"] === "active";
-    return guests.some((guest) => guest.state === "running" && guest.resource.hastate === "started");
+    if (report) {
+      const pauses = Boolean(report["kvorum-pauses"]);
+      return report["kvorum-watchdog"] === "active" ? [{ ...node, pauses }] : [];
+    }
+    if (node.guests.some(isPausedByHa)) return [{ ...node, pauses: true }];
+    const isArmed = node.guests.some((guest) => isOn(guest) && guest.resource.hastate === "started");
+    return isArmed ? [{ ...node, pauses: undefined }] : [];
   });
 }
 
-/** Says what the loss of quorum does to the running VMs, if the nodes in `armed` are then reset. */
+const isOn = ({ state }: Guest): boolean => state === "running" || state === "paused";
+
+const isManaged = ({ resource }: Guest): boolean => ![undefined, "ignored"].includes(resource.hastate);
+
+/** Says what the loss of quorum does to the running guests of the nodes in `armed`. */
 export function withoutQuorumText(armed: readonly ArmedNode[], t: Dictionary): string {
   if (armed.length === 0) return t.quorum.keepRunning;
-  const running = armed.flatMap(({ guests }) => guests.filter(({ state }) => state === "running"));
-  return t.quorum.resets(armed.map(({ name }) => name).join(", "), armed.length, labelsOf(running));
+  const sentences = [true, false, undefined].flatMap((pauses) => {
+    const nodes = armed.filter((node) => node.pauses === pauses);
+    if (nodes.length === 0) return [];
+    const names = nodes.map(({ name }) => name).join(", ");
+    const running = nodes.flatMap(({ guests }) => guests.filter(isOn));
+    if (pauses === undefined) return t.quorum.pausesOrResets(names);
+    return pauses
+      ? t.quorum.pauses(names, labelsOf(running.filter(isManaged)))
+      : t.quorum.resets(names, nodes.length, labelsOf(running));
+  });
+  return sentences.join(" ");
 }
 
 /** Returns whether HA itself is about to start the guest of a lost node. */

@@ -13,7 +13,7 @@ export function useHaIfUsed(cluster: Cluster) {
   return { rows: enabled ? data : undefined, receivedAt: dataUpdatedAt };
 }
 
-/** Returns the nodes that their watchdogs reset when they lose quorum. */
+/** Returns the nodes that pause their HA guests, or are reset, when they lose quorum. */
 export function useArmedNodes(cluster: Cluster): ArmedNode[] {
   return armedNodes(useHaIfUsed(cluster).rows, cluster.nodes);
 }

@@ -254,6 +254,7 @@ export const de: Dictionary = {
     off: "aus",
     asleep: "schläft",
     paused: "angehalten",
+    pausedByHa: "von HA pausiert",
     suspended: "im Ruhezustand",
     template: "Vorlage",
     online: "online",
@@ -345,6 +346,10 @@ export const de: Dictionary = {
         : `${count} beliebige Knoten können gleichzeitig ausfallen.`,
     noneMayFail: "Fällt noch ein Knoten aus, sind keine Änderungen mehr möglich.",
     keepRunning: "Laufende Gäste laufen auch ohne Quorum weiter.",
+    pauses: (nodes, guests) =>
+      `Ohne Quorum pausiert HA seine Gäste auf ${nodes}${guests && `: ${guests}`}. Gäste ohne HA laufen dort weiter.`,
+    pausesOrResets: (nodes) =>
+      `Ohne Quorum pausiert HA seine Gäste auf ${nodes}. Einen Knoten, der das nicht kann, startet HA neu.`,
     resets: (nodes, count, vms) =>
       `Ohne Quorum startet der Watchdog von HA ${nodes} neu${vms && `, und ${count === 1 ? "seine" : "ihre"} VMs stoppen: ${vms}`}.`,
     someMayFail: (may, mayNot) =>
@@ -410,6 +415,9 @@ export const de: Dictionary = {
     confirmHibernate: (name) => `${name} in den Ruhezustand versetzen?`,
     confirmHibernateText:
       "Der Arbeitsspeicher wird auf die Festplatte geschrieben und die VM ausgeschaltet. Beim nächsten Start macht sie dort weiter.",
+    pausedByHa: (node) => `Von HA pausiert, weil ${node} keine Mehrheit hat`,
+    pausedByHaText:
+      "Der Gast behält seinen Arbeitsspeicher und läuft weiter, sobald die Mehrheit zurück ist. Startet HA ihn vorher auf einem anderen Knoten, bootet er dort neu.",
     confirmReset: (name) => `Reset von ${name}?`,
     confirmResetText:
       "Das wirkt wie der Reset-Knopf: Die VM wird nicht gefragt, und was sie noch nicht auf die Festplatte geschrieben hat, geht verloren.",

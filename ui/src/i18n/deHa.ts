@@ -92,6 +92,7 @@ export const deHa: Shape<typeof enHa> = {
       fence: "Knoten ausgefallen",
       recovery: "wird wiederhergestellt",
       freeze: "eingefroren",
+      paused: "pausiert",
       error: "Fehler",
     },
     risks: {

@@ -82,7 +82,7 @@ export const deNode: Shape<typeof enNode> = {
         "Es gibt kein automatisches Failover. Fällt {other} aus, schalten Sie {node} ein und retten die Gäste dort. Festplatten und Einstellungen haben dann den Stand des letzten Aufwachens.",
       "quorum-waits": "Fällt ein weiterer Knoten aus, fehlt das Quorum, bis {node} gestartet ist.",
       resets:
-        "Fällt ein weiterer Knoten aus, fehlt das Quorum, bis {node} gestartet ist. Inzwischen setzt der Watchdog jeden Knoten zurück, auf dem ein Gast unter HA läuft.",
+        "Fällt ein weiterer Knoten aus, fehlt das Quorum, bis {node} gestartet ist. Inzwischen pausiert jeder Knoten seine HA-Gäste oder wird zurückgesetzt, wenn er das nicht kann.",
       "replica-age":
         "HA nutzt ein Replikat auf {node} nur, wenn Sie ein Höchstalter festgelegt haben, das es einhält.",
       "guests-stay": "Solange {node} aus ist, lässt sich {guests} weder starten noch sichern.",

@@ -198,7 +198,9 @@ export const deProblems: Shape<typeof enProblems> = {
     "cluster-too-large":
       "Der Cluster hat {count} Knoten, Kvorum unterstützt {supported}. Jeder weitere Knoten verlängert die Pause nach dem Ausfall eines Knotens.|Bilden Sie mit weiteren Knoten einen zweiten Cluster.",
     "heartbeat-port-closed":
-      "Manche Heartbeats von HA kommen nur über Corosync an, nicht über den UDP-Port 5414. Ein Failover dauert länger, und ein Ausfall von Corosync kann Knoten zurücksetzen.|Lassen Sie den UDP-Port 5414 und IP-Fragmente zwischen allen Knoten zu.",
+      "Manche Heartbeats von HA kommen nur über Corosync an, nicht über den UDP-Port 5414. Ein Failover dauert länger, und ein Ausfall von Corosync kann Gäste pausieren oder Knoten zurücksetzen.|Lassen Sie den UDP-Port 5414 und IP-Fragmente zwischen allen Knoten zu.",
+    "ha-cannot-pause":
+      "Knoten {node} kann seine HA-Gäste nicht pausieren. Verliert er die Mehrheit, wird er mit allen Gästen zurückgesetzt.|Beheben Sie die Ursache, oder geben Sie den Knoten einen zweiten Link, damit ein Switch neu starten darf.",
     "reset-by-watchdog":
       "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte und seine HA-Gäste nicht pausieren konnte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Solange der Knoten nicht pausieren kann, führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
     "reset-by-watchdog/link":
@@ -348,7 +350,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "firewall-kernel":
       "Gast {vmid} läuft ungefiltert, weil der Kernel von Knoten {node} auf einer Bridge keine Verbindungen verfolgen kann.|Starten Sie {node} mit Debians Kernel, oder verschieben Sie den Gast auf einen anderen Knoten.",
     "ha-no-majority":
-      "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
+      "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und die Knoten pausieren ihre HA-Gäste oder werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":
       "Die Replikation von {guest} nach {target} ist fehlgeschlagen.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "replica-differed":

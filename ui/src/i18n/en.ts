@@ -248,6 +248,7 @@ export const en = {
     off: "off",
     asleep: "asleep",
     paused: "paused",
+    pausedByHa: "paused by HA",
     suspended: "suspended",
     template: "template",
     online: "online",
@@ -335,6 +336,10 @@ export const en = {
       count === 1 ? "You can lose any one node." : `You can lose any ${count} nodes at once.`,
     noneMayFail: "One more failure stops all changes.",
     keepRunning: "Running guests keep running without quorum.",
+    pauses: (nodes: string, guests: string) =>
+      `Without quorum, HA pauses its guests on ${nodes}${guests && `: ${guests}`}. Guests outside HA keep running there.`,
+    pausesOrResets: (nodes: string) =>
+      `Without quorum, HA pauses its guests on ${nodes}. It restarts a node that can't pause them.`,
     resets: (nodes: string, count: number, vms: string) =>
       `Without quorum, HA's watchdog restarts ${nodes}${vms && `, and ${count === 1 ? "its" : "their"} VMs stop: ${vms}`}.`,
     someMayFail: (may: string, mayNot: string) =>
@@ -398,6 +403,9 @@ export const en = {
     confirmHibernate: (name: string) => `Hibernate ${name}?`,
     confirmHibernateText:
       "The memory is saved to disk, and the VM is switched off. At the next start it continues from there.",
+    pausedByHa: (node: string) => `Paused by HA, because ${node} has no majority`,
+    pausedByHaText:
+      "The guest keeps its memory, and resumes when the majority is back. If HA starts it on another node before that, it boots there anew.",
     confirmReset: (name: string) => `Reset ${name}?`,
     confirmResetText:
       "This presses the reset button: the VM is not asked, and what it has not yet written to disk is lost.",

@@ -87,6 +87,7 @@ export const enHa = {
       fence: "node lost",
       recovery: "recovering",
       freeze: "frozen",
+      paused: "paused",
       error: "error",
     },
     risks: {

@@ -77,7 +77,7 @@ export const enNode = {
         "There is no automatic failover. If {other} fails, switch {node} on and rescue the guests there. Their disks and settings are then as old as its last waking.",
       "quorum-waits": "If another node fails, the rest has no quorum until {node} has booted.",
       resets:
-        "If another node fails, the rest has no quorum until {node} has booted. Meanwhile, the watchdog resets each node that runs a guest under HA.",
+        "If another node fails, the rest has no quorum until {node} has booted. Meanwhile, each node pauses its HA guests, or is reset if it can't.",
       "replica-age": "HA uses a replica on {node} only if you have set a limit that allows its age.",
       "guests-stay": "While {node} is off, {guests} can't be started or backed up.",
     },

@@ -127,7 +127,7 @@ const DE_DETAILS: Record<string, string> = {
   lost: "{lost} von {count} bestätigten Schreibzugriffen fehlen; Datenträger oder Controller ignorieren Flushes",
   unreadable:
     "die VM startet nach dem Stromausfall nicht; vielleicht ignoriert der Datenträger Flushes: {error}",
-  "too-risky": "der Knoten blieb an, weil ein Netzwerkfehler auch andere Knoten zurücksetzen könnte",
+  "too-risky": "der Knoten blieb an, weil ein Netzwerkfehler auch die Gäste anderer Knoten stoppen könnte",
   "stays-off": "der Knoten hat nach {seconds} s noch nicht gebootet",
   unclean: "das Aufräumen läuft auf {nodes} noch; den Grund nennt dort das Systemprotokoll",
   interrupted: "der Selbsttest ist nicht bis hierher gekommen",

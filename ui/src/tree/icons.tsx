@@ -11,7 +11,16 @@ import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
-import { isHibernated, isVm, shownNodeState, shownState, type Guest, type Node, type Storage } from "./model";
+import {
+  isHibernated,
+  isPausedByHa,
+  isVm,
+  shownNodeState,
+  shownState,
+  type Guest,
+  type Node,
+  type Storage,
+} from "./model";
 
 export function NodeIcon({ node }: { node: Node }) {
   const t = useText();
@@ -62,6 +71,7 @@ export function StorageIcon({ storage }: { storage: Storage }) {
  */
 export function guestState(guest: Guest, t: Dictionary, backedUp?: number): string {
   if (guest.state === "starting") return t.outage.starting(guest.node);
+  if (isPausedByHa(guest)) return t.state.pausedByHa;
   if (isHibernated(guest)) return t.state.hibernated;
   if (guest.lock === "backup") {
     const text = t.state.inBackup(t.state[shownState(guest)]);

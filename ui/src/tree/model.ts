@@ -163,6 +163,10 @@ export const isNamed = ({ vmid, name }: Pick<Guest, "vmid" | "name">): boolean =
 export const labelOf = (guest: Pick<Guest, "vmid" | "name">): string =>
   isNamed(guest) ? `${guest.vmid} ${guest.name}` : String(guest.vmid);
 
+/** Returns whether HA has paused the guest, because its node has no majority. Only HA ends that pause. */
+export const isPausedByHa = ({ state, resource }: Guest): boolean =>
+  state === "paused" && Boolean(resource["kvorum-ha-paused"]);
+
 /** Returns the labels of the first few guests as a list. */
 export function labelsOf(guests: readonly Guest[], limit = 5): string {
   const more = guests.length > limit ? [`… (+${guests.length - limit})`] : [];
@@ -191,7 +195,7 @@ function readGuest(resource: Resource): Guest[] {
       vmid: resource.vmid,
       name: resource.name ?? `${type === "lxc" ? "CT" : "VM"} ${resource.vmid}`,
       node: resource.node,
-      state: isStarting ? "starting" : guestState(resource),
+      state: isStarting ? "starting" : resource["kvorum-ha-paused"] ? "paused" : guestState(resource),
       lock: isStarting ? undefined : resource.lock,
       resource,
     },

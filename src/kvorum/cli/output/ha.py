@@ -48,10 +48,15 @@ def outlook(value: object, presentation: Presentation) -> str:
         text += f"If {row['node']} fails:\n"
         if not row.get("online", True):
             text += "\tit is offline now\n"
+        when = ", also at a shutdown or reboot" if row.get("shutdown_resets") else ""
         for reset in row.get("resets", ()):
             guests = f", with its guests {', '.join(map(str, reset['guests']))}" if reset["guests"] else ""
-            when = ", also at a shutdown or reboot" if row.get("shutdown_resets") else ""
             text += f"\t{reset['node']} is reset by its watchdog{guests}{when}\n"
+            if reason := reset.get("reason"):
+                text += f"\t\tIt can't pause its HA guests. {reason}\n"
+        for pause in row.get("pauses", ()):
+            guests = f" {', '.join(map(str, pause['guests']))}" if pause["guests"] else ""
+            text += f"\t{pause['node']} pauses its HA guests{guests}{when}\n"
         for guest in row["guests"]:
             where = f"starts on {guest['target']}" if guest.get("target") else "stays off"
             reason = f". {guest['reason']}" if guest.get("reason") else ""

@@ -139,7 +139,7 @@ class Records:
             record = msgspec.structs.replace(record, problem=problem)
         record = self._runner(guest.config.type).record(guest, record)
         if record.status == "running" and (pause := self._pause_of(config.vmid)):
-            return msgspec.structs.replace(record, qmpstatus="paused", problem=pause)
+            return msgspec.structs.replace(record, qmpstatus="paused", problem=pause, ha_paused=True)
         return record
 
 

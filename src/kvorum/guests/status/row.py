@@ -28,10 +28,11 @@ def guest_row(record: GuestRecord) -> Row:
         del row["type"], row["swap"], row["maxswap"]
     row["kvorum-trouble"] = row.pop("trouble")  # the stored name of ``GuestRecord.problem``
     row["kvorum-crashed"] = row.pop("crashed")
+    row["kvorum-ha-paused"] = row.pop("ha_paused")
     row["mem"] = record.shown_mem
     if not row.pop("guestmem"):
         del row["freemem"]
-    for key in ("lock", "tags", "template", "kvorum-trouble", "kvorum-crashed"):
+    for key in ("lock", "tags", "template", "kvorum-trouble", "kvorum-crashed", "kvorum-ha-paused"):
         if not row[key]:
             del row[key]
     if record.status != "running":

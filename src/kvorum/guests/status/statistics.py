@@ -80,6 +80,8 @@ class GuestRecord(msgspec.Struct, frozen=True, kw_only=True):
     maxswap: int = 0
     crashed: int = 0
     """When a stopped guest has crashed, in Unix seconds; 0 if it has not."""
+    ha_paused: bool = False
+    """Whether HA has paused the guest, because its node has no majority."""
 
     @property
     def shown_mem(self) -> int:

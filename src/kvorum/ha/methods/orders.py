@@ -144,7 +144,7 @@ async def maintenance(ctx: Context, p: Maintenance) -> None:
     commands=(Command("ha-manager crm-command disarm-ha", "resource-mode"),),
 )  # fmt: skip
 async def disarm(ctx: Context, p: DisarmParameters) -> None:
-    """Disarm HA in the whole cluster. HA then neither recovers guests nor resets nodes."""
+    """Disarm HA in the whole cluster. HA then recovers and pauses no guest, and resets no node."""
     require_daemons(ctx.store)
     await queue_order(ctx.store, ArmOrder(Disarm(freeze=p.resource_mode == "freeze")), who=ctx.identity.name)
 

@@ -103,6 +103,16 @@ class NodeReset(TypedDict):
     node: str
     guests: list[int]
     """All guests that run on that node, including those that are not under HA."""
+    reason: NotRequired[str]
+    """Why the node can't pause its HA guests instead."""
+
+
+class NodePause(TypedDict):
+    """A healthy node that would pause its HA guests."""
+
+    node: str
+    guests: list[int]
+    """The HA guests that run on that node."""
 
 
 class GuestFate(TypedDict):
@@ -139,8 +149,10 @@ class NodeOutlook(TypedDict):
     """The guests that are off, and the templates. None of them starts, but HA gives some to a ``target``."""
     resets: list[NodeReset]
     """The other nodes that would be reset, because they could no longer renew their leases."""
+    pauses: list[NodePause]
+    """The other nodes that would pause their HA guests for that reason."""
     shutdown_resets: bool
-    """Whether an orderly shutdown or reboot of the node would reset these nodes too."""
+    """Whether an orderly shutdown or reboot of the node would cause these resets and pauses too."""
 
 
 @method(
@@ -178,9 +190,10 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
             reboot=loss.reboot,
             online=ctx.store.membership.is_online(loss.node),
             stopped=fates(loss.stopped),
-            resets=[NodeReset(node=reset.node, guests=list(reset.guests)) for reset in loss.resets],
+            resets=[NodeReset(node=node, guests=list(ids), reason=why) for node, ids, why in loss.resets],
+            pauses=[NodePause(node=node, guests=list(ids)) for node, ids in loss.pauses],
             # Before a node leaves, its pve-ha-lrm lets the other nodes disarm their watchdogs.
-            shutdown_resets=bool(loss.resets) and loss.node not in situation.lrms,
+            shutdown_resets=bool(loss.resets or loss.pauses) and loss.node not in situation.lrms,
         )
         for loss in losses
     ]

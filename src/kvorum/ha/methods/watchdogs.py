@@ -173,8 +173,8 @@ async def _check_idle(ctx: Context) -> None:
         )
     if armed and not has_majority((await present_shape(ctx.store))[0], without={node}):
         raise KvorumError(
-            f"Without {node} the cluster has no majority, so the test would also reset {', '.join(armed)}. "
-            "Repeat it when more nodes are online."
+            f"Without {node} the cluster has no majority, so the test would also pause the HA guests of "
+            f"{', '.join(armed)}, or reset those nodes. Repeat it when more nodes are online."
         )
 
 

@@ -13,7 +13,7 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     """Returns a warning if the quorum device's vote would come too late after a node fails.
 
     For example, if node A of a two-node cluster fails, node B needs the device's vote to renew its lease. If
-    the vote comes too late, node B is reset by its watchdog. The list is empty if there is no such risk.
+    the vote comes too late, node B pauses its HA guests or is reset. Without that risk, the list is empty.
     """
     ballot = ballot_of(configuration)
     survives = all(Ballots([ballot]).majority(ballot.votes.keys() - {lost}) for lost in ballot.votes)
@@ -27,7 +27,7 @@ def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[
     if vote_delay < reset_delay:
         return []
     return [
-        f"If a node fails, the quorum device's vote counts only after {vote_delay:.0f} s, but the "
-        f"watchdog resets the other node after {reset_delay:.0f} s. In /etc/pve/corosync.conf, set "
+        f"If a node fails, the quorum device's vote counts only after {vote_delay:.0f} s, but the other "
+        f"node pauses its HA guests or is reset within {reset_delay:.0f} s. In /etc/pve/corosync.conf, set "
         "totem.token to 1000 and quorum.device.timeout to 2500."
     ]

@@ -85,6 +85,16 @@ class Reset(NamedTuple):
     node: str
     guests: tuple[int, ...]
     """All guests that run there, including those that are not under HA."""
+    reason: str
+    """Why the node can't pause its HA guests instead, as a sentence."""
+
+
+class Pause(NamedTuple):
+    """A healthy node that would pause its HA guests."""
+
+    node: str
+    guests: tuple[int, ...]
+    """The HA guests that run there."""
 
 
 class Survivors(NamedTuple):
@@ -95,6 +105,7 @@ class Survivors(NamedTuple):
     can_recover: bool
     """Whether enough of them run HA's services to take guests over."""
     resets: tuple[Reset, ...]
+    pauses: tuple[Pause, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +127,8 @@ class Situation:
     running: Mapping[str, Collection[int]] = field(default_factory=dict)
     """The guests that run on each node."""
     containers: frozenset[int] = frozenset()
+    pause_obstacles: Mapping[str, str] = field(default_factory=dict)
+    """The nodes that can't pause their HA guests, each with the reason."""
 
     def sid(self, vmid: int) -> str:
         """Returns the resource id that a guest has, or would have under HA."""
@@ -135,6 +148,7 @@ class Loss:
     stopped: tuple[Fate, ...] = ()
     """The guests that are off. None of them starts, but HA may give one to another node."""
     resets: tuple[Reset, ...] = ()
+    pauses: tuple[Pause, ...] = ()
 
 
 def has_majority(shape: Shape, *, without: Set[str]) -> bool:
@@ -153,11 +167,19 @@ def survivors(node: str, shape: Shape, situation: Situation) -> Survivors:
     others = shape.present_nodes - {node}
     # Only pve-ha-lrm confirms the heartbeats that renew a lease.
     has_lease = has_majority(shape, without={node, *(others - situation.lrms)})
-    reset = () if has_lease else sorted(others & situation.armed)
+    resets, pauses = [], []
+    for name in () if has_lease else sorted(others & situation.armed):
+        running = sorted(situation.running.get(name, ()))
+        if reason := situation.pause_obstacles.get(name):
+            resets.append(Reset(name, tuple(running), reason))
+        else:
+            managed = (vmid for vmid in running if situation.sid(vmid) in situation.statuses)
+            pauses.append(Pause(name, tuple(managed)))
     return Survivors(
         has_majority(shape, without={node}),
         has_lease and bool(others & situation.crms),
-        tuple(Reset(name, tuple(sorted(situation.running.get(name, ())))) for name in reset),
+        tuple(resets),
+        tuple(pauses),
     )
 
 
@@ -189,7 +211,7 @@ def node_loss(
         reboot = OnShutdown.WAIT
     if situation.disarmed or not situation.daemons:
         shutdown = reboot = OnShutdown.WAIT
-    return Loss(node, others.quorate, guests, shutdown, reboot, stopped, others.resets)
+    return Loss(node, others.quorate, guests, shutdown, reboot, stopped, others.resets, others.pauses)
 
 
 def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -> Fate:

@@ -154,6 +154,7 @@ class Prospects:
             armed=frozenset(armed).difference(waived),
             running=self._running(),
             containers=containers(self._store.guests()),
+            pause_obstacles={node: lrm.pause_obstacle for node, lrm in lrms.items() if lrm.pause_obstacle},
         )
 
     def shape(self) -> Shape:

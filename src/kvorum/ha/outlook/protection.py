@@ -155,10 +155,12 @@ class Gaps:
 
 
 def _of_node(loss: Loss) -> Gap | None:
-    if not loss.resets and all(guest.cause not in ("quorum", "agents") for guest in loss.guests):
+    stay_off = any(guest.cause in ("quorum", "agents") for guest in loss.guests)
+    if not (loss.resets or loss.pauses or stay_off):
         return None
     sentences = ["Too few of them run HA's services."] if loss.quorate else []
-    for node, guests in loss.resets:
+    for node, guests, _ in loss.resets:
         running = f", with its guests {', '.join(map(str, guests))}" if guests else ""
         sentences.append(f"{node} is reset by its watchdog{running}.")
+    sentences += [f"{pause.node} pauses its HA guests." for pause in loss.pauses]
     return Gap(loss.node, " ".join(sentences) or "Its guests stay off.", kind=Kind.MAJORITY, node=loss.node)

@@ -86,6 +86,8 @@ Row = TypedDict(
         "comment": NotRequired[str],
         "kvorum-state": NotRequired[str],
         "kvorum-watchdog": NotRequired[Literal["active", "standby", "released"]],
+        "kvorum-pauses": NotRequired[bool],
+        "kvorum-paused": NotRequired[bool],
         "kvorum-trouble": NotRequired[str],
         "kvorum-error": NotRequired[str],
         "kvorum-lacks": NotRequired[str],
@@ -100,7 +102,8 @@ Row = TypedDict(
 """A row of the status. ``type`` says what it describes, and so which of the other fields it has.
 
 ``kvorum-state`` is a daemon's state, if it reports one: ``active``, ``idle``, ``maintenance``, ``restart`` or
-``shutdown``.
+``shutdown``. ``kvorum-pauses`` says whether a node without a majority would pause its HA guests, instead of
+being reset. ``kvorum-paused`` marks a resource that is paused now.
 """
 
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
@@ -169,7 +172,7 @@ def overview(facts: Facts) -> list[Row]:
             continue
         if gap.kind is Kind.IMMOVABLE:
             row["kvorum-immovable"] = gap.message
-        if "kvorum-waits" not in row and (gap.vmid or "timestamp" in row):
+        if not row.keys() & {"kvorum-waits", "kvorum-paused"} and (gap.vmid or "timestamp" in row):
             _add_trouble(row, gap.sentence)
     for node, waiver in facts.waivers.items():
         if f"lrm:{node}" in by_id:
@@ -207,7 +210,7 @@ def _master(facts: Facts) -> Row:
 
 def _fencing(facts: Facts) -> Row:
     disarm = facts.record.disarm
-    state = "armed" if any(report.state == "active" for report in facts.lrms.values()) else "standby"
+    state = "armed" if any(report.is_armed for report in facts.lrms.values()) else "standby"
     row: Row = {
         "id": "fencing",
         "type": "fencing",
@@ -241,10 +244,11 @@ def _lrm(node: str, facts: Facts) -> Row:
             troubles = (_without_lrm(node, facts), str(row.get("kvorum-trouble", "")))
             row["kvorum-trouble"] = "\n".join(filter(None, troubles))
         return row
-    active = report.state == "active"
+    active = report.is_armed
+    row["kvorum-pauses"] = not report.pause_obstacle
     row["kvorum-watchdog"] = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
     row["kvorum-state"] = str(report.mode) if report.mode in _MODES else "active" if active else "idle"
-    state = _MODES.get(report.mode, report.state)
+    state = _MODES.get(report.mode, "active" if active else report.state)
     status = f"{node} ({state}, watchdog {row['kvorum-watchdog']}, {time.ctime(report.timestamp)})"
     if report.watchdog.problem:
         row["kvorum-trouble"] = no_watchdog_message(node, report)
@@ -337,6 +341,10 @@ def _service(sid: str, facts: Facts) -> Row:
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
         if record.damaged:
             row["kvorum-failover"]["damaged"] = True
+    if node in facts.lrms and sid in facts.lrms[node].paused:
+        row["kvorum-paused"] = True
+        row["kvorum-trouble"] = f"{sid} is paused by HA, because {node} has no majority."
+        row.pop("kvorum-lacks", None)
     return row
 
 

@@ -16,7 +16,7 @@ from kvorum.ha.daemons.lease_losses import last_reset
 from kvorum.ha.fencing.fence_devices import FenceDevice, is_secret
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.waits import Cause, Wait
-from kvorum.ha.model import Request, State, Status, label_of, type_of, vmid_of
+from kvorum.ha.model import Mode, Request, State, Status, label_of, type_of, vmid_of
 from kvorum.ha.outlook.protection import Gap, Gaps, Kind
 from kvorum.ha.settings.changes import ignored_guests, read_file, read_status
 from kvorum.ha.settings.config import FENCING, RESOURCES, fence_devices, resources
@@ -149,10 +149,21 @@ SLOW_WATCHDOG = ProblemType(
 HEARTBEAT_PORT_CLOSED = ProblemType(
     "heartbeat-port-closed",
     Severity.WARNING,
-    message=late_resets.DETOUR + " A failover takes longer, and a failure of Corosync can reset nodes.",
+    message=late_resets.DETOUR + " A failover takes longer, and a failure of Corosync can pause guests or "
+    "reset nodes.",
     remedy="Let UDP port 5414 and IP fragments pass between all nodes.",
     view=View(datacenter="ha"),
     manual="cluster.md",
+)
+HA_CANNOT_PAUSE = ProblemType(
+    "ha-cannot-pause",
+    Severity.NOTICE,
+    values="node reason",
+    message="Node {node} can't pause its HA guests, so it is reset with all its guests if it loses its "
+    "majority.",
+    remedy="{reason} Mend that, or give the nodes a second link, so that a switch can restart.",
+    view=View(datacenter="ha"),
+    manual="fencing.md",
 )
 _CHECK_NETWORK = "Check whether a switch or router has restarted."
 _UNTIL_IT_PAUSES = (
@@ -299,6 +310,16 @@ async def watchdog_problems(store: Store) -> list[Problem]:
         return [HEARTBEAT_PORT_CLOSED.at(Object.cluster())]
     seconds = round(Timing().wait_for(late.reset_s))
     return [SLOW_WATCHDOG.at(Object.node(node), node=node, seconds=seconds, reason=late.reason)]
+
+
+async def pause_problems(store: Store) -> list[Problem]:
+    """Returns the notice that this node would be reset instead of pausing its HA guests."""
+    node, report = store.node, lrm_reports(store).get(store.node)
+    if report is None or not report.is_armed or report.mode is Mode.DISARM or not report.pause_obstacle:
+        return []
+    if len(store.membership.nodes) < 2:  # a single node is always its own majority
+        return []
+    return [HA_CANNOT_PAUSE.at(Object.node(node), node=node, reason=report.pause_obstacle)]
 
 
 async def reset_problems(store: Store, state_dir: Path) -> list[Problem]:

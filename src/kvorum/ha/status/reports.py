@@ -167,6 +167,21 @@ class LrmReport(msgspec.Struct, frozen=True):
     pause: PauseReport | None = None
     """``None`` if the node's version of Kvorum can't pause."""
 
+    @property
+    def pause_obstacle(self) -> str:
+        """Why the node would be reset instead of pausing its HA guests, as a sentence; otherwise empty."""
+        return "Its version of Kvorum can't pause guests." if self.pause is None else self.pause.obstacle
+
+    @property
+    def paused(self) -> tuple[str, ...]:
+        """The resources that the node has paused now."""
+        return () if self.pause is None else self.pause.paused
+
+    @property
+    def is_armed(self) -> bool:
+        """Whether the watchdog protects the node's resources. A paused node is ``idle``, but armed."""
+        return self.state == "active" or bool(self.paused)
+
 
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
     """Returns the first ``MAX_WAITING`` waiting resources. A CRM's report has no room for more."""

@@ -94,7 +94,7 @@ def notes(facts: Facts) -> Iterator[Finding]:
     elif len(rest) > 2 and not all(holds_without(without, other) for other in without.present_nodes):
         message = f"If another node fails, the rest has no quorum until {node} has booted."
         if facts.has_ha:
-            message += " Meanwhile, the watchdog resets each node that runs a guest under HA."
+            message += " Meanwhile, each node pauses its HA guests, or is reset if it can't."
         yield finding("resets" if facts.has_ha else "quorum-waits", message)
     if facts.has_ha and len(rest) > 2:
         message = f"HA uses a replica on {node} only if 'max_replica_age' is set, and allows its age."

@@ -124,7 +124,7 @@ def _guest_plan(
     holders |= {
         step.settings["target"] for step in replica.steps if replica.state == "chosen" and step.settings
     }
-    # Without a majority, HA recovers nothing, and its watchdog resets a node when the other one fails.
+    # Without a majority, HA recovers nothing, and a node stops its HA guests when the other one fails.
     ha = _part("ha", _ha_steps(guest, cluster, holders), guest, cluster, choices, guest.leaves_majority)
     backup = _part("backup", _backup_steps(guest, cluster, choices), guest, cluster, choices)
     return GuestPlan(

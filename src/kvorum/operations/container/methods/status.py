@@ -104,6 +104,7 @@ ContainerStatusRow = Annotated[
             "kvorum-application": bool | None,
             "kvorum-trouble": str | None,
             "kvorum-crashed": int | None,
+            "kvorum-ha-paused": bool | None,
             "kvorum-last-crash": LastCrash | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,

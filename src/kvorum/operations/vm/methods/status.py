@@ -197,6 +197,7 @@ StatusRow = Annotated[
             "running-qemu": str | None,
             "kvorum-trouble": str | None,
             "kvorum-crashed": int | None,
+            "kvorum-ha-paused": bool | None,
             "kvorum-last-crash": LastCrash | None,
             "kvorum-limits": str | None,
             "kvorum-backup-progress": float | None,
