@@ -42,9 +42,12 @@ class LostNodes:
         }
 
     def forget_online(self, membership: Membership) -> None:
-        """Reset the offline timer of each node that is online now."""
+        """Reset the offline timer of each node that is online now, or of all nodes without quorum.
+
+        After an outage of the whole cluster, a node that returns a moment later than the others is not lost.
+        """
         for member in membership.members:
-            if member.online:
+            if member.online or not membership.quorate:
                 self._since.pop(member.name, None)
 
 

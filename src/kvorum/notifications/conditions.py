@@ -72,6 +72,7 @@ class Conditions:
         self._conditions: dict[str, _Condition] = {}
         self._unstarted: asyncio.Queue[Reconciler] = asyncio.Queue()
         self._file_lock = asyncio.Lock()
+        self._outage_reports: list[Callable[[], bool | None]] = []
 
     def add(
         self,
@@ -106,6 +107,18 @@ class Conditions:
         self._unstarted.put_nowait(
             Reconciler(f"condition {name}", step, on=on, every_s=every_s, while_=repeats)
         )
+
+    def add_outage_report(self, tells: Callable[[], bool | None]) -> None:
+        """Register a feature that sends its own notification after a loss of quorum.
+
+        ``tells`` returns whether it reports the latest loss, or ``None`` if that depends on a late node.
+        """
+        self._outage_reports.append(tells)
+
+    def tells_outage(self) -> bool | None:
+        """Returns whether a feature reports the latest loss of quorum. See ``add_outage_report``."""
+        answers = {tells() for tells in self._outage_reports}
+        return True if True in answers else None if None in answers else False
 
     def reported(self, name: str) -> tuple[str, ...]:
         """Returns the objects that a condition has reported."""

@@ -96,6 +96,13 @@ class Deliveries:
             self._waiting[id] = queued
         self.changed.notify()
 
+    async def withdraw(self, type: str) -> None:
+        """Drop the waiting notifications of a type, except those that are being sent."""
+        for id in [each.id for each in self.waiting if each.notification.fields.get("type") == type]:
+            if (queued := self._waiting.get(id)) is not None and queued.target not in self._busy:
+                await self._drop(queued)
+        self.changed.notify()
+
     def skip(self, notification: Notification, cause: str) -> None:
         """Write to the cluster log that a notification reaches no target."""
         severity = Severity.INFO if notification.severity == "info" else Severity.WARNING

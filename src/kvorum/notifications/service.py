@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from kvorum.core import reconciler
+from kvorum.core import clock, reconciler
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.reconciler import Reconciler
 from kvorum.lifecycle.manager import GuestManager
@@ -21,6 +21,8 @@ from kvorum.storage.statistics import read_records
 from kvorum.store import Store, absences
 
 HOSTS = Path("/etc/hosts")
+LATE_NODE_S = 75.0
+"""How long the all-clear after a loss of quorum may wait for a node whose return makes it needless."""
 
 
 @asynccontextmanager
@@ -39,24 +41,42 @@ async def running(
         root_mail.reconciler,
         outages.publisher(store),
         crashes.reporter(manager, notifier.notify),
-        _members(store, lost, notifier),
+        _members(store, lost, notifier, deliveries, conditions.tells_outage),
     )
     async with cancelled_on_exit(*tasks), reconciler.running(*watches):
         yield
 
 
-def _members(store: Store, lost: cluster_state.LostNodes, notifier: Notifier) -> Reconciler:
+def _members(
+    store: Store,
+    lost: cluster_state.LostNodes,
+    notifier: Notifier,
+    deliveries: Deliveries,
+    tells_outage: Callable[[], bool | None],
+) -> Reconciler:
     quorum = cluster_state.LostQuorum()
+    back_at: float | None = None  # set while this node owes an all-clear
 
     async def look() -> float | None:
+        nonlocal back_at
         # The condition "node-lost" can miss a return: node 2 stops checking as soon as node 1 is back.
         lost.forget_online(store.membership)
-        is_back = quorum.is_reported and store.membership.quorate
+        if quorum.is_reported and store.membership.quorate:
+            back_at = clock.now()
         if quorum.should_report(store.membership, store.node, time.time()):
             await notifier.notify(cluster_state.quorum_lost(store.node, store.membership))
-        elif is_back:
+        if not store.membership.quorate:
+            return INTERVAL_S
+        if back_at is None:
+            return None
+        if (is_told := tells_outage()) is None and clock.now() - back_at < LATE_NODE_S:
+            return 1.0
+        back_at = None
+        if is_told:  # one message for the cluster replaces those of its partitions
+            await deliveries.withdraw("quorum-lost")
+        else:
             await notifier.notify(cluster_state.quorum_back(store.node, store.membership))
-        return None if store.membership.quorate else INTERVAL_S
+        return None
 
     return Reconciler("lost quorum", look, on=[store.watch_membership])
 

@@ -103,7 +103,8 @@ has succeeded.
     ),
     "fencing": (
         "Node '{{node}}' is lost",
-        "HA makes sure that node '{{node}}' is off (fencing). Then it starts its guests on other nodes.\n",
+        "HA makes sure that node '{{node}}' no longer runs its HA guests (fencing). Then it starts them on "
+        "other nodes.\n",
     ),
     "ha-recovered": (
         "{{#if (gt count 1)}}{{count}} guests of node '{{failed-node}}' run"
@@ -113,6 +114,32 @@ has succeeded.
 {{guest}} runs on node '{{node}}', {{#if from-replica}}from its replica. It has lost \
 {{#if lost}}at most the last {{duration lost}} of{{else}}no{{/if}} writes.{{else}}with its own disks.{{/if}}
 {{/each}}
+""",
+    ),
+    "ha-outage": (
+        "After an outage of {{duration seconds}}, {{#if (gt count 1)}}{{count}} guests run"
+        "{{else}}{{#each resumed}}{{guest}}{{/each}} runs{{/if}} again",
+        """\
+HA paused guests, because their nodes had no majority for {{duration seconds}}, from {{timestamp time}} on.
+
+These guests have resumed, and have kept their memory:
+{{#each resumed}}
+{{guest}} on node '{{node}}'
+{{/each}}
+{{#if left-out}}
+and {{left-out}} more
+{{/if}}
+{{#if moved}}
+
+HA has taken these guests over, so they have lost their memory:
+{{#each moved}}
+{{guest}}, now on node '{{node}}'
+{{/each}}
+{{/if}}
+{{#if missing}}
+
+Still not answering: {{missing}}
+{{/if}}
 """,
     ),
     "node-lost": (
@@ -265,6 +292,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "replica-boot-test": ("job", "job-id", "vmid", "node", "error"),
     "fencing": ("node", "failed-node"),
     "ha-recovered": ("failed-node", "count", "guests"),
+    "ha-outage": ("time", "seconds", "count", "resumed", "left-out", "moved", "missing"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
     "quorum-back": ("node", "missing"),

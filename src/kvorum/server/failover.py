@@ -25,6 +25,7 @@ from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status import notices as ha_notices
+from kvorum.ha.status import outage_notices
 from kvorum.ha.status import problems as ha_problems
 from kvorum.ha.status.failures import FailureHistory
 from kvorum.ha.status.reports import LISTENING
@@ -208,7 +209,10 @@ def _watch_replicas(base: Base, conditions: Conditions) -> None:
     store, get, checks = base.store, base.services.get, base.services.checks
     reader, runner, announcement = get(FreshnessReader), get(Runner), get(Failovers).announcement
     outdated, alone = OutdatedReplicas(store, reader), GuestsAlone(store, reader)
-    catch_ups, follows = CatchUps(store, reader), partial(outage_behind, store, reader)
+    catch_ups = CatchUps(store, reader)
+
+    def follows(job: str) -> str:
+        return outage_behind(store, reader, job) or outage_notices.recently_paused(store)
 
     async def find() -> list[Problem]:
         faults = await find_problems(store, reader, runner.is_due, announcement.left_out, runner.is_excused)
@@ -252,6 +256,7 @@ def ha(base: Base) -> Part:
     services.checks.add("ha-rescues", partial(ha_problems.rescue_problems, store), on=[store.on_files("ha/")])
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(get(Conditions), store)
+    outage_notices.register(get(Conditions), store)
     history = services.get(FailureHistory)
 
     def log_event(text: str, severity: Severity) -> None:

@@ -122,6 +122,16 @@ async def test_it_waits_for_a_server_that_is_off_also_over_a_restart(tmp_path: P
     assert not before.notes + after.notes
 
 
+async def test_a_withdrawn_notification_is_never_sent_and_others_stay(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    node.queue.mkdir()
+    for event in (EVENT, Event("test", "info", {"hostname": "n1"})):
+        await node.notifier.mail(event, ["max@example.com"])
+    await node.deliveries.withdraw("fencing")
+    assert [each.notification.title for each in node.deliveries.waiting] == ["Test notification"]
+    assert len(list(node.queue.glob("*.json"))) == 1
+
+
 async def test_only_refused_recipients_are_retried(tmp_path: Path) -> None:
     box = Mailbox()
     box.refused = {"eva@example.com"}

@@ -6,7 +6,7 @@ import datetime
 import math
 import sys
 from collections.abc import Collection
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from problem_world import Cluster, rows, with_guests
@@ -200,10 +200,42 @@ async def test_a_reported_loss_of_quorum_has_one_all_clear(
 ) -> None:
     monkeypatch.setattr(cluster_state, "LOST_AFTER_S", after_s)
     reporter = Reporter(cluster, "problem")
-    look = service._members(cluster, cluster_state.LostNodes(), Mock(notify=reporter.notify)).step
+    notifier = Mock(notify=reporter.notify)
+    look = service._members(cluster, cluster_state.LostNodes(), notifier, Mock(), lambda: False).step
     for reason in ("no quorum", "no quorum", "", ""):
         cluster.lose("n3", reason=reason)
         await look()
     assert [event.type for event in reporter.events] == types
     for event in reporter.events[1:]:
         assert "Still not answering: n3" in wording.notification(event, 0, lambda name: None, {})[0].message
+
+
+@pytest.mark.parametrize(
+    ("answer", "types"), [(True, ["quorum-lost"]), (None, ["quorum-lost", "quorum-back"])]
+)
+async def test_the_all_clear_waits_for_a_late_node_whose_message_would_replace_it(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, answer: bool | None, types: list[str]
+) -> None:
+    monkeypatch.setattr(cluster_state, "LOST_AFTER_S", 0)
+    monkeypatch.setattr(service, "clock", Mock(now=Mock(return_value=0.0)))
+    reporter, deliveries, tells = Reporter(cluster, "problem"), AsyncMock(), Mock(return_value=None)
+    notifier = Mock(notify=reporter.notify)
+    look = service._members(cluster, cluster_state.LostNodes(), notifier, deliveries, tells).step
+    for reason in ("no quorum", "", ""):
+        cluster.lose("n3", reason=reason)
+        await look()
+    assert [event.type for event in reporter.events] == ["quorum-lost"]
+    tells.return_value, service.clock.now.return_value = answer, service.LATE_NODE_S
+    assert await look() is None and await look() is None
+    assert [event.type for event in reporter.events] == types
+    assert deliveries.withdraw.await_count == bool(answer)
+
+
+def test_a_node_is_not_lost_for_the_time_in_which_the_cluster_had_no_quorum(cluster: Cluster) -> None:
+    lost = cluster_state.LostNodes()
+    cluster.lose("n3")
+    assert not lost.check(cluster.membership, (), 0.0)
+    cluster.lose("n2", "n3", reason="no quorum")
+    lost.forget_online(cluster.membership)
+    cluster.lose("n3")
+    assert not lost.check(cluster.membership, (), 2 * cluster_state.LOST_AFTER_S)

@@ -95,7 +95,7 @@ class _Errors:
         node = self.node_of(sids[0])
         guests = [
             {
-                "guest": _named(self._store, node, sid),
+                "guest": named(self._store, node, sid),
                 "node": node,
                 "source": self._failed[sid].recovered_from,
                 "reason": self._failed[sid].error.rstrip("."),
@@ -177,7 +177,7 @@ class _Recoveries:
     def _row(self, recovery: _Recovery) -> dict[str, object]:
         return {
             "vmid": vmid_of(recovery.sid),
-            "guest": _named(self._store, recovery.node, recovery.sid),
+            "guest": named(self._store, recovery.node, recovery.sid),
             "node": recovery.node,
             "from-replica": recovery.lost_s is not None,
             "lost": recovery.lost_s or 0,
@@ -189,7 +189,8 @@ def _fencing_event(nodes: Sequence[str]) -> Event:
     return Event("fencing", "error", {"hostname": nodes[0]}, {"node": names, "failed-node": names})
 
 
-def _named(store: Store, node: str, sid: str) -> str:
+def named(store: Store, node: str, sid: str) -> str:
+    """Returns a guest's label with its name, such as ``VM 100 (web)``."""
     name, _ = configured_labels(store, node, vmid_of(sid))
     return f"{label_of(sid)} ({name})" if name else label_of(sid)
 
