@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import served_cluster
 from guest_steps import act, visit
@@ -17,6 +18,8 @@ from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
 from skips import require_qemu
 from three_nodes import DEADLINE_S, ThreeNodes, until
+
+from kvorum.ha.daemons.freezer import Onset, Pausable, Paused
 
 pytestmark = pytest.mark.timeout(400)
 LONG_MS = DEADLINE_S * 1000
@@ -164,3 +167,20 @@ def test_protection_outlives_the_window_and_a_moved_vm_is_restored_and_deleted(
     assert cluster.run(nodes.call("GET", "/cluster/backup")) == []
     listed = cluster.run(nodes.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"}))
     assert [backup["vmid"] for backup in listed] == [102]
+
+
+def test_a_guest_that_ha_has_paused_says_why_and_cannot_be_resumed(
+    root: Page, cluster: ServedCluster
+) -> None:
+    nodes = cluster.nodes
+    file = nodes["n3"].paths.ha_pause(100)  # nodes in one process have no cgroups to freeze
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes(msgspec.json.encode(Paused(Pausable("vm:100", "/nowhere"), Onset(0, 0, 0))))
+    status = cluster.run(nodes.call("GET", f"{nodes.vm(100)}/status/current"))
+    assert (status["qmpstatus"], status["kvorum-ha-paused"]) == ("paused", 1)
+    visit(root, "100")
+    expect(root.get_by_text("Paused by HA, because n3 has no majority")).to_be_visible(timeout=LONG_MS)
+    expect(root.locator(".kv-head .kv-state")).to_have_text("paused by HA")
+    expect(root.get_by_role("button", name="Resume")).to_have_count(0)
+    file.unlink()
+    expect(root.locator(".kv-head .kv-state")).to_have_text("running", timeout=LONG_MS)

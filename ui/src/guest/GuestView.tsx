@@ -309,7 +309,7 @@ function Status({
             isKnown ? (
               <ByteUsage
                 name={t.fact.memory}
-                used={running ? (figures.mem ?? 0) : 0}
+                used={running || guest.state === "paused" ? (figures.mem ?? 0) : 0}
                 total={figures.maxmem}
                 warns={reportsMemory(guest)}
               />

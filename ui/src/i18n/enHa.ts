@@ -13,7 +13,8 @@ export const enHa = {
     noAgent: (nodes: string) => `HA does not run on ${nodes}: no VM under HA can start there.`,
     noMaster: "No node coordinates HA at the moment: no VM is restarted when its node fails.",
     enable: "Run this on every node that should run VMs under HA:",
-    enableText: "Once HA runs a VM on a node, that node restarts by itself whenever it loses quorum.",
+    enableText:
+      "A node that loses quorum pauses its HA guests. If it can't, as with a shared storage, it restarts.",
     enableOn: (nodes: string) => `Enable HA on ${nodes}`,
     group: "Nodes",
     groupText: "The nodes that may run the VM. If you leave one out, the VM gets a rule.",

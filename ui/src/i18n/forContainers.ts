@@ -62,7 +62,6 @@ export const enForContainers: Rewording<Dictionary> = {
     removeText: "This also deletes the job's replicas on the target node. The container does not change.",
   },
   ha: {
-    enableText: "Once HA runs a guest on a node, that node restarts by itself whenever it loses quorum.",
     groupText: "The nodes that may run the container. If you leave one out, the container gets a rule.",
     groupFailed: (reason) => `The container may run on any node, because its rule was refused: ${reason}`,
     anyNode: "The container may run on any node.",
@@ -141,8 +140,6 @@ export const deForContainers: Rewording<Dictionary> = {
     removeText: "Das löscht auch die Replikate des Jobs auf dem Zielknoten. Der Container ändert sich nicht.",
   },
   ha: {
-    enableText:
-      "Sobald HA auf einem Knoten einen Gast betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
     groupText:
       "Die Knoten, auf denen der Container laufen darf. Lassen Sie einen weg, bekommt er eine Regel.",
     groupFailed: (reason) =>
