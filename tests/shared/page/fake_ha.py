@@ -66,7 +66,7 @@ async def outlook(request: web.Request) -> web.Response:
             fates.append({"vmid": vmid} | ({"target": "pve3"} if managed else {"cause": "unmanaged"}))
         quorate = sum(world.votes.get(other, 0) for other in world.online - {node}) >= world.needed
         row = {"node": node, "quorate": int(quorate), "guests": fates, "stopped": [], "resets": []}
-        row |= {"online": int(node in world.online), "shutdown_resets": 0}
+        row |= {"online": int(node in world.online), "pauses": [], "shutdown_resets": 0}
         rows.append(row | {"shutdown": "recover", "reboot": "wait"})
     return data(rows)
 
