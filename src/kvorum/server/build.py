@@ -412,7 +412,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
     container_volumes = _container_volumes(base, starter)
     base.services.checks.add(
         volume_problems.CHECK,
-        volume_problems.VolumeProblems(container_volumes).find,
+        volume_problems.VolumeProblems(container_volumes, manager.gate.pause_of).find,
         on=[manager.gate.changed.watch, manager.publisher.states.watch],
         every_s=TICK_S,
         while_=container_volumes.attachments,

@@ -139,7 +139,7 @@ async def raw() -> None:
         )
         await until(lambda: devices.activity(attachment_of(volumes).entries["rootfs"].device)[1])
         problems.HANG_S = 0.0
-        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
+        assert [each.code for each in await problems.VolumeProblems(volumes, lambda vmid: "").find()] == [
             "container-volume-hangs"
         ]
         service.FORCED_PATIENCE_S = 0.5
@@ -169,7 +169,7 @@ async def qcow2() -> None:
                 raise AssertionError("fsync has succeeded without a server")
             except OSError as error:
                 assert error.errno in (errno.EIO, errno.EROFS), error
-        assert [each.code for each in await problems.VolumeProblems(volumes).find()] == [
+        assert [each.code for each in await problems.VolumeProblems(volumes, lambda vmid: "").find()] == [
             "container-volumes-lost"
         ]
         await volumes.release(CT)
@@ -247,7 +247,7 @@ async def local(storage: str) -> None:
 
 
 async def codes(volumes: ContainerVolumes) -> list[str]:
-    return [each.code for each in await problems.VolumeProblems(volumes).find()]
+    return [each.code for each in await problems.VolumeProblems(volumes, lambda vmid: "").find()]
 
 
 async def runs_full(storage: str, format: str, fill: str, free: str, *, kills_relay: bool = False) -> None:

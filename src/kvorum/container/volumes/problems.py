@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kvorum.container.volumes import devices
 from kvorum.container.volumes.attachment import Attachment
@@ -86,8 +86,10 @@ def full_percent(space: os.statvfs_result) -> int:
 class VolumeProblems:
     """The check of this node's attached volumes."""
 
-    def __init__(self, volumes: ContainerVolumes) -> None:
+    def __init__(self, volumes: ContainerVolumes, pause_of: Callable[[int], str]) -> None:
+        """``pause_of`` is ``Gate.pause_of``."""
         self._volumes = volumes
+        self._pause_of = pause_of
         self._waiting: dict[tuple[str, int], float] = {}
         """Since when requests wait, by the device and its number of completed requests."""
 
@@ -101,6 +103,8 @@ class VolumeProblems:
         vmid, now = attachment.vmid, time.monotonic()
         if reason := attachment.record.lost:
             yield CONTAINER_VOLUMES_LOST.at(Object.guest(vmid), vmid=vmid, reason=reason, guest=f"CT {vmid}")
+            return
+        if self._pause_of(vmid):  # its writes wait for a synchronous replica until the majority is back
             return
         if full := attachment.waiting:
             yield CONTAINER_STORAGE_FULL.at(

@@ -395,7 +395,7 @@ async def test_a_stopped_containers_volume_grows_and_gives_space_back(node: Node
 
 async def test_a_full_volume_and_a_dead_server_are_problems(node: Node) -> None:
     root = (await node.volumes.attach(await node.create("qcow2"), print))["rootfs"].path
-    check = VolumeProblems(node.volumes)
+    check = VolumeProblems(node.volumes, lambda vmid: "")
     assert await check.find() == []
     with (root / "file").open("wb") as file, pytest.raises(OSError, match="No space"):
         os.posix_fallocate(file.fileno(), 0, 32 * MIB)
@@ -442,12 +442,17 @@ async def test_a_write_waits_for_room_on_its_storage_and_is_not_lost(node: Node,
     async with writing_to_a_full_storage(node, format) as (filler, file, writer):
         await node.restart()
         await node.volumes.find(CT)
-        assert [each.code for each in await VolumeProblems(node.volumes).find()] == ["container-storage-full"]
+        assert [each.code for each in await VolumeProblems(node.volumes, lambda vmid: "").find()] == [
+            "container-storage-full"
+        ]
         async with freezing.frozen(node.volumes.attachments()[CT], Lines(), ["rootfs"]):  # a backup goes on
             assert not writer.done()
         filler.unlink()
         await writer
-        assert await VolumeProblems(node.volumes).find() == [] and await node.volumes.release(CT) == ""
+        assert (
+            await VolumeProblems(node.volumes, lambda vmid: "").find() == []
+            and await node.volumes.release(CT) == ""
+        )
         await node.volumes.attach(node.config, print)
         assert file.read_bytes() == DATA * 4
 
@@ -461,7 +466,7 @@ async def test_a_stop_ends_the_wait_for_room_and_keeps_what_was_flushed(node: No
         filler.unlink()
         await node.volumes.attach(node.config, print)
         assert file.with_name("before").read_bytes() == DATA * 4
-        assert await VolumeProblems(node.volumes).find() == []
+        assert await VolumeProblems(node.volumes, lambda vmid: "").find() == []
 
 
 async def test_a_shutdown_without_room_keeps_the_writes_to_other_storages(
