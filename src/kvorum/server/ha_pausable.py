@@ -65,7 +65,7 @@ class PausableGuests:
         vm = self._manager.vm(vmid)
         own = f"0::/{scope_of(vmid).path.relative_to(CGROUPS)}"
         if vm is not None and (lines := control_groups(vm.process.pid).splitlines()) and own not in lines:
-            raise CannotPause(f"The QEMU of VM {vmid} is not in its systemd scope.")
+            raise CannotPause(f"The QEMU of {vm.config.label} is not in its systemd scope.")
 
     def _configs(self, vmid: int) -> Iterator[GuestConfig]:
         """Yields the settings that a guest runs with, has been given since, and would start with."""
