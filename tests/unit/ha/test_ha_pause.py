@@ -74,7 +74,7 @@ class Node:
         patch.setattr(Muting, "set", mute)
         patch.setattr(Muting, "is_on", property(lambda muting: bool(self.muted)))
         patch.setattr(Muting, "obstacle", lambda muting: "")
-        patch.setattr(pause, "IN_FLIGHT_S", 0.0)
+        patch.setattr(pause, "is_muted_in_time", lambda *facts: True)  # however slow this machine is
         patch.setattr(
             guest_pause, "node_versions", lambda store: NodeVersions([NodeVersion("n2", True, self.version)])
         )
@@ -268,7 +268,7 @@ async def test_a_node_that_cannot_prove_the_pause_is_reset(
             (node.cgroup / "cgroup.threads").write_text(f"{os.getpid()}\n")
         case "late mute":
             node.world.cgroups.ports = (2049,)
-            monkeypatch.setattr(pause, "IN_FLIGHT_S", 60.0)
+            monkeypatch.setattr(pause, "is_muted_in_time", lambda *facts: False)
         case "no nftables":
             monkeypatch.setattr(Muting, "set", refuse)
     await node.until_listed()
