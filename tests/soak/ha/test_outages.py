@@ -222,7 +222,10 @@ def test_a_rescue_resumes_the_paused_guests(home: Home) -> None:
     for name in home.machines:
         if name != "n1":
             home.lab.cut(name)
-    print(cluster.run_ok("n1", "pvecm", "adopt", "--yes", "--start-guests", "1", timeout_s=300))
-    cluster.until("n1", f"{home.runs(BUSY)} && {home.runs(CONTAINER)} && {home.runs(SECOND)}", 120)
+    cluster.run_ok("n1", "pvecm", "adopt", "--yes", timeout_s=300)
+    cluster.until("n1", f"{home.runs(BUSY)} && {home.runs(CONTAINER)}", 120)
+    if len(home.nodes) == 3:  # with the QDevice, HA works again, and fails the VM over itself
+        cluster.run_ok("n1", "pvecm", "adopt", "--yes", "--start-guests", "1", timeout_s=300)
+    cluster.until("n1", home.runs(SECOND), 120)
     time.sleep(SLOW_S)  # a reset would come by itself
     assert (resets(cluster), cluster.pid("n1", BUSY), home.container.pid) == (before[0], *before[1][::3])

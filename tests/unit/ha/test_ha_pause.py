@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
@@ -152,6 +153,8 @@ async def test_a_paused_guest_goes_on_only_with_a_lease_and_the_stores_acknowled
     await until(lambda: lrm_reports(node.store)["n1"].pause.outage is not None)
     assert lrm_reports(node.store)["n1"].pause.outage.resumed == ("vm:100",)
     assert (node.reads("cgroup.kill"), node.world.guests.starts) == ("", 1)
+    (line,) = node.world.log
+    assert re.fullmatch(r"HA: vm:100 was paused, because n1 had no majority for \d+ s\. It goes on", line)
 
 
 async def test_a_guest_that_somebody_thaws_is_frozen_again(node: Node) -> None:
@@ -328,8 +331,11 @@ async def test_a_stop_kills_a_paused_guest_at_once(node: Node) -> None:
     await node.pauses()
     await node.world.pause.prepare(replace(stop, kind=Kind.SHUTDOWN))
     assert not node.reads("cgroup.kill")
+    await until(lambda: lrm_reports(node.store)["n1"].paused)
     await node.world.pause.prepare(stop)
     assert node.reads("cgroup.kill") == "1"
+    node.ends()
+    await until(lambda: not lrm_reports(node.store)["n1"].paused)
 
 
 async def test_a_paused_node_that_shuts_down_kills_its_guests_and_disarms(

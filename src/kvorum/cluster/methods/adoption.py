@@ -187,7 +187,9 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
             log.line(f"note: {note}")  # a warning would end the task with the status WARNINGS
         if p.start_guests:
             await rescued_guests.start_guests(ctx, plan, log)
-        elif plan.ends_at_reboot and owners(store.guests()):
+            return
+        await rescued_guests.resume_paused(ctx, plan, log)
+        if plan.ends_at_reboot and owners(store.guests()):
             log.line("note: to recover and start the guests, run: pvecm adopt --start-guests 1")
 
     return Work("clusteradopt", "", run)

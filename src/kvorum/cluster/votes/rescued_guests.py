@@ -86,6 +86,18 @@ async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
         raise KvorumError(f"the cluster is rescued, but not all guests have started: {failures[0]}")
 
 
+async def resume_paused(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
+    """Let the guests go on that HA has paused here. If HA has a majority again, it does that itself."""
+    manager = ctx.service(GuestManager)
+    paused = [vmid for vmid in manager.registry.vmids() if manager.gate.pause_of(vmid)]
+    if plan.ha_works or not paused:
+        return
+    states = await _ha_states(ctx)
+    for vmid in paused:
+        if states.get(vmid) == "started":
+            await _take_from_ha(ctx, vmid, "started", log)
+
+
 def _has_onboot(manager: GuestManager, vmid: int) -> bool:
     """Like ``starts_at_boot``, for a guest of another node."""
     if (file := manager.registry.find_file(vmid)) is None:

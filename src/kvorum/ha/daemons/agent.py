@@ -51,7 +51,7 @@ from kvorum.ha.requests.followers import Followers, SharedLog
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status import reports
-from kvorum.ha.status.reports import FailedJob, LrmReport
+from kvorum.ha.status.reports import FailedJob, LrmReport, Outage
 from kvorum.interface import TaskLog, Work
 from kvorum.placement.model import Usage
 from kvorum.store import Expect, Severity, Store
@@ -126,6 +126,8 @@ class GuestAgent(Participant):
         self._cluster_log = cluster_log
         self._followers = followers
         self._pause = pause
+        self._outage: Outage | None = None
+        """The latest outage that is in the cluster's log."""
         self._failed: dict[str, FailedJob] = {}
         """The resources of this node whose latest job has failed."""
         self._facts = GuestFacts(store)
@@ -188,11 +190,24 @@ class GuestAgent(Participant):
                 self._granted.notify()
                 if before.pause.paused != message.pause.paused:
                     self._pause.announce()
+                self._log_outage(message.pause.outage)
                 if _with_new_expiry(before, message) != message:
                     self._changed.notify()
             elif isinstance(message, LogText):
                 text = CodedText(message.text, message.cause) if message.cause else message.text
                 self._cluster_log(text, Severity(message.severity))
+
+    def _log_outage(self, outage: Outage | None) -> None:
+        """Write each guest whose pause has just ended to the cluster's log."""
+        before, self._outage = self._outage, outage
+        if outage is None or outage == before or time.time() - outage.ended_at > reports.TTL_S:
+            return  # an earlier pvedaemon has seen an older outage
+        known = (*before.resumed, *before.taken) if before and before.lost_at == outage.lost_at else ()
+        cause = f"{self._store.node} had no majority for {outage.ended_at - outage.lost_at} s"
+        for sids, fate in ((outage.resumed, "goes on"), (outage.taken, "has moved, and is killed here")):
+            for sid in sids:
+                if sid not in known:
+                    self._cluster_log(f"HA: {sid} was paused, because {cause}. It {fate}", Severity.WARNING)
 
     # One step
 
@@ -261,6 +276,9 @@ class GuestAgent(Participant):
         busy = {sid for sid in damaged if sid in self._jobs or self._guests.may_start(vmid_of(sid))}
         self._retry_at |= dict.fromkeys(busy, clock.now() + RETRY_S)  # no event signals the end
         return busy
+
+    def _runs(self, sid: str) -> bool:
+        return vmid_of(sid) in self._guests.running()
 
     def _is_going_down(self) -> bool:
         return self._agent.leaving is not None or self._agent.is_paused
@@ -467,6 +485,7 @@ class GuestAgent(Participant):
         this node but are not managed by HA.
         """
         queued, behind = self._starts.queued[: reports.MAX_WAITING], self._starts.behind
+        pause = self._grant.pause
         report = LrmReport(
             "active" if needed and (self._grant.is_protected or self._grant.until) else "idle",
             self._agent.mode,
@@ -478,7 +497,7 @@ class GuestAgent(Participant):
             queued=tuple(queued),
             behind={sid: behind[sid] for sid in queued if sid in behind},
             failed_disks=reports.truncate_disks(disks),
-            pause=self._grant.pause,
+            pause=msgspec.structs.replace(pause, paused=tuple(filter(self._runs, pause.paused))),
         )
         if (content := (report, clock.now() // TICK_S)) == self._last_report:
             return

@@ -112,7 +112,8 @@ class GuestPause(Participant):
         if (paused := read_paused(self._paths, vmid)) is None:
             return ""
         since = time.strftime("%H:%M:%S", time.localtime(paused.onset.paused_at))
-        return f"paused by HA since {since}, because {self._store.node} has no majority"
+        remedy = "; to resume it, run 'pvecm adopt'" if self._store.membership.forced else ""
+        return f"paused by HA since {since}, because {self._store.node} has no majority{remedy}"
 
     def check_arrival(self, vmid: int) -> None:
         """Refuse every guest while the node is paused, because the pause would not cover a further one."""
