@@ -88,14 +88,12 @@ async def start_guests(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
 
 async def resume_paused(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
     """Let the guests go on that HA has paused here. If HA has a majority again, it does that itself."""
-    manager = ctx.service(GuestManager)
-    paused = [vmid for vmid in manager.registry.vmids() if manager.gate.pause_of(vmid)]
-    if plan.ha_works or not paused:
+    if not lacks_ha(ctx, plan):
         return
-    states = await _ha_states(ctx)
-    for vmid in paused:
-        if states.get(vmid) == "started":
-            await _take_from_ha(ctx, vmid, "started", log)
+    gate = ctx.service(GuestManager).gate
+    for vmid, state in (await _ha_states(ctx)).items():
+        if state == "started" and gate.pause_of(vmid):
+            await _take_from_ha(ctx, vmid, state, log)
 
 
 def _has_onboot(manager: GuestManager, vmid: int) -> bool:
