@@ -112,6 +112,11 @@ FAULTS = {
         create two=0; replicate rules=3; write; migrate to=n2; write; fail-over; switch-on; pass-time
         recover state=last-state; replicate
     """,
+    "a kept replica's disk that the guest has given away outlasts its restore points": """
+        create; create guest=782; replicate rules=3; write; fail-over; write; switch-on; write; delete-job
+        recover state=last-state; write; give-disk key=scsi1; add-job to=n2 rules=keep-hourly=3
+        go-back state=last-state keep=0; write; change-job rules=1; fail-over; switch-on; pass-time; migrate
+    """,
     "replicas with future dates displace no newer ones after a failover": """
         create two=0; set-clock days=365; replicate rules=3; write; replicate; write; migrate to=n2
         set-clock days=0; write; replicate; write; replicate; write; fail-over; switch-on; write; replicate

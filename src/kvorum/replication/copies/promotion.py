@@ -80,6 +80,8 @@ class LocalCopy:
     """The copy's name in the record, if it has an entry."""
     history: Replica | None = None
     """For a last state that is used in place: a record with the restore points in its volumes."""
+    given_up: frozenset[str] = frozenset()
+    """The keys of the volumes that a last state gives up. From then on, only the guest keeps them."""
 
     @classmethod
     def of_replica(cls, replica: Replica) -> LocalCopy:
@@ -140,6 +142,7 @@ class Promoter:
         after = tree.with_volumes_renamed(after, held.volumes)
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
+        after = _with_surplus_disks(after, copy, log)
         if replica is not None and not after.template:
             after = await self._with_points(judge, after, replica, record)
         elif copy.history is not None:
@@ -327,6 +330,21 @@ def _earlier_disks(
         return keys, None
     lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
     return keys, Branch() if keys or lacks else Branch(point.state, point.at)
+
+
+def _with_surplus_disks(config: GuestConfig, copy: LocalCopy, log: TaskLog) -> GuestConfig:
+    """Returns the configuration with an unused disk for each volume of ``given_up`` that it has no use for.
+
+    If only a restore point named such a volume, its present data would go with that point.
+    """
+    named = {disk.file for disk in (*config.disks.values(), *config.unused.values())}
+    for key in sorted(copy.given_up):
+        if (volume := copy.disks[key].volume) not in named:
+            config = config.with_unused(Disk(volume, {}))
+            log.line(
+                f"{key}: the {config.type.noun} has no such disk now, so '{volume}' becomes an unused disk"
+            )
+    return config
 
 
 def _other_disks(store: Store, needs: contents.Needs, point: contents.Announced, keys: set[str]) -> set[str]:

@@ -283,6 +283,8 @@ class Recoveries:
             for name in (volumes[k] for k in volumes.keys() - used if copy.volumes[k] == (volumes[k], "")):
                 await self._move_aside(vmid, VolumeId.parse(name))
         local = await self._named(local, before, operation)  # only now are the other copies safe
+        if copy.kind == "last-state":
+            local = replace(local, given_up=frozenset(used))
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._promoter.run(
             file, local, record, epoch, who=who, log=log, offline=offline, keeps_disks=keeps_disks
