@@ -39,6 +39,9 @@ class News:
     async def record_failure(self, vmids: list[int], job: str = "") -> None:
         self.failed += vmids
 
+    def overtaken(self):
+        return set
+
     def has_failed(self, vmid: int, job: str) -> bool:
         return vmid in self.failed
 
