@@ -232,7 +232,8 @@ class Reader:
             await self._read_state(vmid, entry)
         if has_job := copy.get("origin") in ("job", "former-job"):  # a new job takes a former one's over
             self._jobs[name] = copy["job"]
-        is_covered = has_job or "snapshot" in entry or copy.get("origin") == "failover"
+        is_stray = copy.get("note", "").startswith("expires by the rules of job")
+        is_covered = has_job or is_stray or "snapshot" in entry or copy.get("origin") == "failover"
         job = self._jobs.get(name, "") if is_covered and copy.get("remark") != "undo" else ""
         if "kept until the next run" in copy.get("note", ""):
             self._extras.add(name)

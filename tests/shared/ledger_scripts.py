@@ -33,6 +33,11 @@ TOURS = {
 RESTIC_TOUR = "create two=0; back-up storage=local-restic; repair; write; go-back"
 CONTAINER_TOUR = "create two=0; update-image; first: snapshot; write; go-back state=first"
 
+SET_ASIDE = """
+    create two=0; replicate rules=3; write; migrate to=n2; add-job to=n3 rules=2; write; replicate to=n3
+    write; fail-over to=n3; switch-on; pass-time; recover state=last-state; pass-time"""
+"""Leaves a restore point on n2, outside the replica of its job."""
+
 _HOURLY = "add-job to=n2 rules=keep-hourly=24; add-job to=n3 rules=keep-hourly=24"
 _DAILY = "back-up job=daily copy=1 to=n2"
 FAULTS = {
@@ -107,6 +112,9 @@ FAULTS = {
     "the history in a failed node's disks outlasts their deletion": """
         create two=0; replicate rules=3; write; migrate to=n2; write; fail-over; switch-on; pass-time
         delete-copy state=last-state; replicate
+    """,
+    "history that is set aside expires by its job's rules": f"""{SET_ASIDE}
+        write; replicate to=n1; write; replicate to=n1; write; replicate to=n1; pass-time
     """,
     "the history in a failed node's disks returns with them": """
         create two=0; replicate rules=3; write; migrate to=n2; write; fail-over; switch-on; pass-time

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from unittest.mock import AsyncMock
 
 import pytest
+from ledger_scripts import SET_ASIDE
 from ledger_walk import Finding, aimed_walk
 from msgspec.structs import replace
 from plain_containers import needs_mounts, plain_runner  # noqa: F401
@@ -33,6 +34,7 @@ from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.qemu.tracking.tracker import Tracker
 from kvorum.replication.copies import old_history, point_snapshots
+from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.records import holds, replica
 from kvorum.replication.records.index import Index
 from kvorum.storage.kinds.directory import attributes
@@ -154,6 +156,11 @@ FAULTS = {
         forget_last_states,
         "create two=0; replicate; write; fail-over; switch-on; replicate; migrate to=n1",
         LOST.format(2),
+    ),
+    "a point that is set aside expires early": Fault(
+        lambda patch: patch.setattr(StrayPoints, "_retained", AsyncMock(return_value=set())),
+        SET_ASIDE,
+        LOST.format(1),
     ),
     "a replica's undo point is not kept": Fault(
         forget_undo_days,
