@@ -120,6 +120,21 @@ async def test_workstations_disks_are_read(world: World, vmx: Path, format: str)
     assert world.content() == content
 
 
+@pytest.mark.parametrize(("rest", "is_read"), [('"', True), ('47"', True), ('RW 8 FLAT other"', False)])
+async def test_only_the_remnant_of_a_longer_descriptor_is_ignored(
+    world: World, vmx: Path, rest: str, is_read: bool
+) -> None:
+    content = write_vm(vmx, drive("scsi0:0", "disk.vmdk"))
+    with vmx.with_name("disk.vmdk").open("a") as file:
+        file.write(f'\nddb.toolsVersion = "2147483647"\n{rest}\n')
+    if is_read:
+        await world.run(SOURCE)
+        assert world.content() == content
+    else:
+        with pytest.raises(KvorumError, match="has a line that Kvorum can't read"):
+            await world.run(SOURCE)
+
+
 @pytest.mark.parametrize("format", ["VMFSSPARSE", "SESPARSE"])
 async def test_the_current_state_of_a_vm_with_snapshots_is_imported(
     world: World, vmx: Path, format: str

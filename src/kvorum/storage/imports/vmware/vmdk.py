@@ -155,7 +155,7 @@ def _descriptor(files: Files, path: str, head: Head, room: int) -> tuple[dict[st
         raise NotADiskImage(f"'{path}' is not a VMDK descriptor; name the small file, not the one with -flat")
     values: dict[str, str] = {}
     extents: list[Extent] = []
-    for line in vmx.lines(vmx.decode(data, path)):
+    for line in _without_remnant(list(vmx.lines(vmx.decode(data, path)))):
         if (pair := vmx.entry(line)) is not None:
             values[pair[0]] = pair[1]
         elif match := _EXTENT.fullmatch(line):
@@ -183,6 +183,14 @@ def _descriptor(files: Files, path: str, head: Head, room: int) -> tuple[dict[st
     if not extents or (is_embedded and [extent.type for extent in extents] != ["SPARSE"]):
         raise NotADiskImage(f"'{path}' does not say where its data is; repair it in VMware")
     return values, extents
+
+
+def _without_remnant(lines: list[str]) -> list[str]:
+    """qemu-img rewrites a descriptor in place. If its new CID is shorter, the old text's end stays behind."""
+    filled = [line for line in lines if line]
+    if len(filled) > 1 and filled[-2].startswith("ddb.") and filled[-2].endswith(filled[-1]):
+        return filled[:-1]
+    return filled
 
 
 def _checked(extent: Extent, head: Head) -> Extent:
