@@ -215,6 +215,11 @@ def test_no_guest_runs_twice_and_no_write_comes_late_whatever_fails(shape: Shape
     assert pauses > SEEDS, "hardly any node has paused: the simulation shows nothing"
 
 
+@pytest.mark.xfail(strict=True, raises=Violation, reason="the rescued node's guests stay paused")
+def test_a_rescue_at_the_end_of_a_long_walk_ends_the_pause() -> None:
+    faults.walk(6143, 600, SHARED)
+
+
 # Each broken rule has a sequence of faults that shows it. With the rule, the sequence does no harm.
 
 
