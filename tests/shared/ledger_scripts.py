@@ -138,6 +138,15 @@ FAULTS = {
     "a failover takes the disks from before a rollback that has spared another": """
         create; read-only; first: snapshot; write; replicate; roll-back state=first; fail-over
     """,
+    "a read-only disk migrates, stopped and running": """
+        create; read-only; snapshot; write; migrate to=n2; power; migrate to=n3
+    """,
+    "a read-only disk migrates to its replica's node, and back": """
+        create; read-only; replicate rules=3; write; migrate to=n2; write; power; replicate; migrate to=n1
+    """,
+    "a snapshot is cloned while the VM writes to a disk that was read-only": """
+        create; read-only; snapshot; write; read-only; power
+    """,
     "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
 }
 """Each of these is the shortest way to a loss that Kvorum must prevent."""

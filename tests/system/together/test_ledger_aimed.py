@@ -25,20 +25,3 @@ async def test_vms(three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, sc
 @pytest.mark.usefixtures("plain_runner")
 async def test_a_container(three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture) -> None:
     await aimed_walk(three_nodes, caplog.records, CONTAINER_TOUR, containers=True)
-
-
-@pytest.mark.xfail(strict=True, reason="the target's QEMU refuses to export a read-only disk for writing")
-async def test_a_vm_migrates_with_a_read_only_disk(
-    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture
-) -> None:
-    await aimed_walk(three_nodes, caplog.records, "create; read-only; snapshot; write; migrate to=n2")
-
-
-@pytest.mark.xfail(strict=True, reason="the clone finds the image locked by the VM's QEMU")
-async def test_a_running_vms_snapshot_of_a_formerly_read_only_disk_is_cloned(
-    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture
-) -> None:
-    script = """
-        create; read-only; snapshot; write; snapshot; write; read-only; replicate; fail-over way=by-hand
-    """
-    await aimed_walk(three_nodes, caplog.records, script)

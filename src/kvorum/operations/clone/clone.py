@@ -43,7 +43,7 @@ from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.volumes.tpm_states import raw_copy
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.qemu import block_nodes, seeding
-from kvorum.qemu.guest import RunningGuest
+from kvorum.qemu.disks import is_read_only
 from kvorum.storage import StorageError, StorageKind, Storages
 from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.images.operations import convert
@@ -280,21 +280,22 @@ class Clones:
         self, options: CloneOptions, copies: list[_DriveCopy], operation: VolumeOperation, log: TaskLog
     ) -> dict[str, Disk]:
         """Copy the drives to new volumes, if these fit. Returns the clone's drives."""
-        guest = None if options.snapshot else self._manager.vm(options.vmid)
-        type = self._registry.type_of(options.vmid)
+        type, live = self._registry.type_of(options.vmid), self._live_keys(options, copies)
         volumes, sizes, needs = self._storages.volumes, {}, []
         for copy in copies:
             volume, target = copy.disk.volume, copy.target
             assert volume is not None
-            if guest is not None and not target.capabilities.owners:
+            if options.snapshot and not copy.snapshot:
+                log.line(f"Note: no snapshot has the read-only disk {copy.key}, so it is copied as it is now")
+            if copy.key in live and not target.capabilities.owners:
                 raise StorageError(
                     f"QEMU can't write to storage '{target.id}' while VM {options.vmid} runs; shut "
                     "the VM down before you clone it to this storage, or choose another storage"
                 )
-            sizes[copy.key] = size = await self._size(options, copy, guest)
+            sizes[copy.key] = size = await self._size(options, copy, live.get(copy.key))
             needs.append(
                 target.need(size, await volumes.data_bytes(volume, size))
-                if guest is not None
+                if copy.key in live
                 else await volumes.need_of_copy(volume, size, target, copy.format, copy.snapshot)
             )
         async with self._storages.space.reserve(needs) as room:
@@ -305,24 +306,39 @@ class Clones:
                     options.newid, size, copy.format, None, operation.record_volume, type.content
                 )
                 new[copy.key] = copy.disk.with_volume(volume, size), size
-            if guest is None and not options.snapshot and self._manager.running(options.vmid) is not None:
+            is_running = self._manager.running(options.vmid) is not None
+            if type is GuestType.CONTAINER and is_running and not options.snapshot:
                 targets = {key: (VolumeId.parse(disk.file), size) for key, (disk, size) in new.items()}
                 async with self._points.take_held(options.vmid, "clone", log) as point:
                     await room.guard(
                         container.copy_point(self._storages, point, targets, options.rate_kib_s, log)
                     )
-            elif guest is None:
-                await room.guard(self._copy_offline(options, copies, new, log))
             else:
-                await self._copy_running(options, copies, new, room, log)
+                resting = [copy for copy in copies if copy.key not in live]
+                await room.guard(self._copy_offline(options, resting, new, log))
+                if live:
+                    await self._copy_running(options, {live[key]: new[key] for key in live}, room, log)
         return {key: disk for key, (disk, _) in new.items()}
 
-    async def _size(self, options: CloneOptions, copy: _DriveCopy, guest: RunningGuest | None) -> int:
+    def _live_keys(self, options: CloneOptions, copies: list[_DriveCopy]) -> dict[str, str]:
+        """Maps each drive that only the running VM's QEMU can copy to its key in that QEMU.
+
+        A snapshot lacks the disks that were read-only, and the VM may write to them now.
+        """
+        if (guest := self._manager.vm(options.vmid)) is None:
+            return {}
+        if not options.snapshot:
+            return {copy.key: copy.key for copy in copies}
+        written = {disk.file: key for key, disk in guest.config.disks.items() if not is_read_only(disk)}
+        lacking = [copy for copy in copies if copy.snapshot is None]
+        return {copy.key: written[copy.disk.file] for copy in lacking if copy.disk.file in written}
+
+    async def _size(self, options: CloneOptions, copy: _DriveCopy, live_key: str | None) -> int:
         """Returns the size of a drive's copy: the size in the cloned snapshot, or else the present one."""
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if copy.snapshot else None
-        if guest is not None:
-            size = await block_nodes.size(guest.monitor, copy.key)
+        if live_key is not None:
+            size = await block_nodes.size(self._manager.require_qemu(options.vmid).monitor, live_key)
         if size is None:
             async with asyncio.timeout(SIZE_DEADLINE_S):
                 size = await copy.source.size(copy.disk.volume)
@@ -360,27 +376,25 @@ class Clones:
                 )
             done += size
 
-    async def _copy_running(
-        self, options: CloneOptions, copies: list[_DriveCopy], new: _NewDisks, room: Room, log: TaskLog
-    ) -> None:
-        """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
+    async def _copy_running(self, options: CloneOptions, new: _NewDisks, room: Room, log: TaskLog) -> None:
+        """Copy drives of a running guest as of the same instant, while the guest continues to run."""
         guest, resources = self._manager.require_qemu(options.vmid), self._manager.starter.resources
         targets, seeded, files = {}, [], []
         give = partial(resources.chown_to_guest, options.vmid)
         async with contextlib.AsyncExitStack() as stack:
-            for copy in copies:
-                disk, size = new[copy.key]
+            for key, (disk, size) in new.items():
                 volume = disk.volume
                 assert volume is not None
+                target = self._storages.of(volume)
                 opened = await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
-                if isinstance(copy.target, RemoteDisks):
-                    path = await copy.target.path_for_guest(volume, options.vmid, give)
-                    stack.push_async_callback(copy.target.take_from_guest, volume, options.vmid)
+                if isinstance(target, RemoteDisks):
+                    path = await target.path_for_guest(volume, options.vmid, give)
+                    stack.push_async_callback(target.take_from_guest, volume, options.vmid)
                 else:
                     await asyncio.to_thread(give, path := opened.path)
                 files += [path] if has_file(path) else []
-                targets[copy.key] = (str(path), copy.format, size)
-                seeded += [copy.key] if seeding.is_needed(copy.target, path, size) else []
+                targets[key] = (str(path), target.format(volume), size)
+                seeded += [key] if seeding.is_needed(target, path, size) else []
             await copy_running(self._manager, guest, targets, seeded, room, options.rate_kib_s, log)
             for path in files:
                 await asyncio.to_thread(resources.chown_to_guest, options.newid, path)

@@ -100,7 +100,7 @@ class HistorySender:
                 taken = empty
                 for step in steps:
                     is_last = step.state == PRESENT
-                    is_later = is_last and request.online and not disk.is_detached
+                    is_later = is_last and request.online and not disk.is_unchanging
                     base = empty if step.base == EMPTY else step.base
                     change = Change(
                         key=disk.key, take=taken, roll_back=base if step.rolls_back else "",

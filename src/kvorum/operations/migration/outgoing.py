@@ -265,6 +265,7 @@ class Outgoing:
             if drive := history.drive_key(config, disk.file) if is_copied else "":
                 target = self._storages.of_any_node(storage).capabilities
                 format = history.format_with_snapshots(drive, format, target) or format
+            read_only = is_copied and not disk.is_cdrom and tree.is_never_written(key, disk)
             disks.append(
                 DiskRequest(
                     key=key,
@@ -273,7 +274,8 @@ class Outgoing:
                     format=format,
                     size=disk.size_bytes or 0,
                     shared=not is_copied,
-                    history=bool(drive) or (disk.file in kept and not is_cloudinit(disk)),
+                    history=bool(drive) or read_only or (disk.file in kept and not is_cloudinit(disk)),
+                    read_only=read_only,
                 )
             )
         # Only a transfer with history takes the volumes that only snapshots name.

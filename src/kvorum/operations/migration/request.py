@@ -52,11 +52,13 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the volume is sent state by state (``history``)."""
     first_size: int = 0
     """With ``history``, the size of the smallest state, with which the copy is created."""
+    read_only: bool = False
+    """Whether a VM's drive has ``ro=1``. The target's QEMU can't write to it, so it needs ``history``."""
 
     @property
-    def is_detached(self) -> bool:
-        """Whether no drive of the guest has the volume."""
-        return self.key.startswith(("unused", KEPT))
+    def is_unchanging(self) -> bool:
+        """Whether the guest can't write to the volume, so that it is complete before QEMU starts."""
+        return self.read_only or self.key.startswith(("unused", KEPT))
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,12 +174,13 @@ def using_replica(request: Request, copies: Mapping[str, str], whole: Mapping[st
     """Returns the request that leaves out what the target's replica has.
 
     ``copies`` has the replica's volume for each disk's key. ``whole`` is the result of ``with_snapshots``.
-    A replica never has the restore points that migrate.
+    A replica never has the restore points that migrate. A read-only disk is copied whole, because the last
+    changes go through the target's QEMU.
     """
     points = tree.restore_points(parse_config(request.vmid, request.config)).values()
     with_points = {disk.file for point in points for disk in point.disks.values()}
     whole = {volume: copy for volume, copy in whole.items() if volume not in with_points}
-    local = [disk for disk in request.disks if not disk.shared]
+    local = [disk for disk in request.disks if not (disk.shared or disk.read_only)]
     copies = {d.key: copies[d.key] for d in local if d.key in copies and (not d.history or d.volid in whole)}
     arrived = {d.volid: whole[d.volid] for d in local if d.key.startswith(KEPT) and d.volid in whole}
     disks = [
@@ -208,7 +211,7 @@ def copied(request: Request) -> list[str]:
 
 def is_mirrored(request: Request, disk: DiskRequest) -> bool:
     """Returns whether the guest's QEMU has a volume open as a disk, so that a copy needs a mirror job."""
-    return request.online and not disk.is_detached and disk.key != "tpmstate0"
+    return request.online and not disk.is_unchanging and disk.key != "tpmstate0"
 
 
 def copied_attached(request: Request) -> list[str]:

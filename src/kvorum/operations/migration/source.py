@@ -262,9 +262,10 @@ class Migration:
                 detail(f"the target already has a replica of {', '.join(replicas)}; only changes are sent")
             )
         if others := [key for key in self._replica.volumes if key not in replicas]:
-            self._log.line(
-                f"the replica of {', '.join(others)} is not used, because the replica lacks snapshots"
-            )
+            read_only = {disk.key for disk in self._request.disks if disk.read_only}
+            for key in others:
+                reason = "the disk is read-only" if key in read_only else "the replica lacks snapshots"
+                self._log.line(f"the replica of {key} is not used, because {reason}")
 
     def _wanted_elsewhere(self, replica: Copy) -> str:
         """Returns the key of a disk that the user sends to another storage than its replica's, or ""."""
