@@ -271,8 +271,10 @@ class Reader:
         name, clone = f"the {entry['kind']} '{entry['id']}' of {vmid}", f"/nodes/{node}/{self._type}/{SPARE}"
         try:
             await self._clone(vmid, entry, node)
-            disks = {}
+            disks, left_out = {}, await self._left_out(vmid, entry, node)
             for disk, volume in disks_in(await self._api.get(f"{clone}/config")).items():
+                if disk in left_out:
+                    continue
                 async with self._site.opened(node, volume) as path:
                     disks[disk] = _marks_in(path)  # a new image has nothing but its content
                 marks |= dict.fromkeys(disks[disk], disk)
@@ -288,6 +290,14 @@ class Reader:
         self.clones += 1
         if marks.keys() - before.keys():
             raise Stuck(f"{name} had the marks {before}, but has {marks}")
+
+    async def _left_out(self, vmid: int, entry: Row, node: str) -> set[str]:
+        """Returns the read-only disks that a snapshot lacks. Its clone has their present content."""
+        if entry["kind"] != "snapshot":
+            return set()
+        config = await self._api.get(f"/nodes/{node}/{self._type}/{vmid}/snapshot/{entry['snapshot']}/config")
+        read_only = {key for key in disks_in(config) if "ro=1" in config[key].split(",")}
+        return read_only - set(config.get("snapdisks", "").split(","))
 
     async def _disks_of(self, vmid: int, snapshot: str, node: str) -> dict[str, str]:
         try:

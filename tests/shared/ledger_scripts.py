@@ -145,7 +145,7 @@ FAULTS = {
         create; read-only; replicate rules=3; write; migrate to=n2; write; power; replicate; migrate to=n1
     """,
     "a snapshot is cloned while the VM writes to a disk that was read-only": """
-        create; read-only; snapshot; write; read-only; power
+        create; read-only; snapshot; write; read-only; write; power
     """,
     "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
 }

@@ -215,9 +215,8 @@ def test_no_guest_runs_twice_and_no_write_comes_late_whatever_fails(shape: Shape
     assert pauses > SEEDS, "hardly any node has paused: the simulation shows nothing"
 
 
-@pytest.mark.xfail(strict=True, raises=Violation, reason="the rescued node's guests stay paused")
-def test_a_rescue_at_the_end_of_a_long_walk_ends_the_pause() -> None:
-    faults.walk(6143, 600, SHARED)
+def test_a_rescue_ends_the_pause_while_another_node_is_between_its_reset_and_its_boot() -> None:
+    assert faults.walk(6143, 600, SHARED).counts["rescued"]
 
 
 # Each broken rule has a sequence of faults that shows it. With the rule, the sequence does no harm.

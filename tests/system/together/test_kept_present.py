@@ -51,6 +51,24 @@ async def kept_states(nodes):
     return [each["id"] for each in await entries(nodes) if "expires" in each]
 
 
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="a snapshot leaves a read-only disk out")
+async def test_a_snapshot_has_a_read_only_disk_that_is_written_later(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, start=1)
+    await nodes.write(100, 1, "scsi1")
+    await power(nodes, "stop")
+    volume = files(nodes)["scsi1"]
+    await configure(nodes, scsi1=f"{volume},ro=1")
+    await snapshot(nodes, "one")
+    await configure(nodes, scsi1=volume)
+    await power(nodes, "start")
+    await nodes.write(100, 2, "scsi1")
+    await go_back(nodes, "one", **OFF)
+    await power(nodes, "stop")
+    await configure(nodes, scsi1=volume)
+    assert nodes.read(100, "scsi1") == 1
+
+
 @pytest.mark.parametrize("change", ["read-only", "detached"])
 async def test_going_back_keeps_every_volume_that_it_writes(three_nodes, change):
     nodes = three_nodes

@@ -430,8 +430,8 @@ def rescue(world: World, host: Host) -> None:
     for other in world.hosts.values():
         if other is not host:
             world.power_off(other)
-    world.run(5)
     world.is_rescued = True
+    world.run(5)
     if world.shape.replicas:
         host.pause.outdated.clear()  # a local disk still matches the guest's memory
     world.ignore_guests()

@@ -363,8 +363,8 @@ class World:
             self.reconnect()
 
     def power_on(self, host: Host) -> None:
-        """Switch a node on."""
-        if not host.power:
+        """Switch a node on. After a rescue, the nodes that are off stay off."""
+        if not (host.power or self.is_rescued):
             host.boot()
             self._last_unhealthy_at[host.name] = self.now
             self.reconnect()

@@ -127,6 +127,9 @@ class Snapshots:
                 log.line(
                     f"{key} is not part of the snapshot: '{disk.file}' does not belong to {config.label}"
                 )
+            for key, disk in config.disks.items():
+                if tree.is_never_written(key, disk) and not (disk.is_cdrom or key in wanted):
+                    log.line(f"{key} is not part of the snapshot: '{disk.file}' is read-only")
             if with_memory and guest is not None:
                 self.check_memory(self._registry.vm_config(vmid))
             if with_memory and guest is None:
