@@ -16,6 +16,7 @@ from kvorum.cluster.votes import set_aside_files
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.votes.current import stored_shape
 from kvorum.guests.registry import config_path
+from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.problems import rescue_problems
 from kvorum.lifecycle.manager import GuestManager
@@ -95,6 +96,26 @@ async def test_one_command_starts_the_same_guests_after_the_rescuers_power_cut(c
         assert await listed() == []
     await cluster.run("POST", f"{cluster.vm(101)}/status/start")
     assert cluster.runs_on(101) == "n2"
+
+
+@pytest.mark.parametrize("start_guests", [0, 1])
+async def test_a_paused_guest_that_ha_was_stopping_keeps_no_other_paused(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch, start_guests: int
+) -> None:
+    for vmid in (100, 101):
+        await cluster.create(vmid, scsi0=LOCAL, onboot=1)
+        await cluster.replicate(vmid, "n2")
+    await cluster.manage(100)
+    await cluster.manage(101, "stopped")
+    monkeypatch.setattr(GuestPause, "holds", lambda *_: True)
+    monkeypatch.setattr(GuestPause, "pause_of", lambda *_: "paused by HA")
+    await cluster.call("PUT", "/cluster/ha/resources/100", {"state": "stopped"})
+    await until(lambda: cluster.ha_state(100) == "request_stop")
+    await cluster["n3"].kill()
+    await cluster["n2"].kill()
+    await cluster.run("POST", ADOPT, {"yes": 1, "start-guests": start_guests}, on="n1")
+    rows = await cluster.call("GET", "/cluster/ha/resources", on="n1")
+    assert {row["sid"]: row["state"] for row in rows} == {"vm:100": "ignored", "vm:101": "stopped"}
 
 
 async def test_a_rescue_that_has_started_no_guest_says_so_and_can_be_repeated(

@@ -21,6 +21,7 @@ from kvorum.replication.records import primary
 from kvorum.store import edit_files
 
 _HA_RESOURCES = "/cluster/ha/resources"
+_HA_STATUS = "/cluster/ha/status/current"
 
 
 def lost_guests(ctx: Context, plan: RescuePlan) -> list[int]:
@@ -92,8 +93,19 @@ async def resume_paused(ctx: Context, plan: RescuePlan, log: TaskLog) -> None:
         return
     gate = ctx.service(GuestManager).gate
     for vmid, state in (await _ha_states(ctx)).items():
-        if state == "started" and gate.pause_of(vmid):
+        is_paused = state != "ignored" and bool(gate.pause_of(vmid))
+        if is_paused and (state == "started" or await _keeps_pause(ctx, vmid)):
             await _take_from_ha(ctx, vmid, state, log)
+
+
+async def _keeps_pause(ctx: Context, vmid: int) -> bool:
+    """Returns whether HA still has to stop or move a paused guest. All guests stay paused until it can."""
+    if not ctx.service(GuestManager).gate.pause_of(vmid):
+        return False
+    rows = await ctx.service(Caller).call(ctx.service(Router).match("GET", _HA_STATUS), ctx.identity, [])
+    assert isinstance(rows, list)
+    own = (row for row in rows if str(row.get("sid")).endswith(f":{vmid}"))
+    return any(row.get("crm_state") not in (None, "stopped", "error") for row in own)
 
 
 def _has_onboot(manager: GuestManager, vmid: int) -> bool:
@@ -134,7 +146,8 @@ async def _take_from_ha(ctx: Context, vmid: int, state: str, log: TaskLog) -> bo
     """Let commands start a guest directly, because HA can't. Its rules stay. Returns whether that worked."""
     manager, record = ctx.service(GuestManager), taken_from_ha.path(vmid)
     label = manager.label(vmid)
-    if state != "started" and starts_at_boot(manager, vmid):  # only HA keeps the node's boot from starting it
+    # Only HA keeps the node's boot from starting such a guest.
+    if state != "started" and starts_at_boot(manager, vmid) and not await _keeps_pause(ctx, vmid):
         log.line(
             f"note: {label} stays off, and under HA; before you start it without the missing nodes, run: "
             f"ha-manager set {vmid} --state ignored"
