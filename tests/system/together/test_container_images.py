@@ -287,24 +287,77 @@ async def test_an_applications_files_survive_its_updates_without_a_declared_volu
     assert [each.name for each in path(cluster, "").glob("only-in-*")] == ["only-in-3"]
 
 
+def link(name: str, target: str) -> Member:
+    return entry(name, type=b"2", linkname=target)
+
+
 @pytest.mark.parametrize(
-    "new",
+    ("new", "place"),
     [
-        [entry("library/books.db", b"empty")],
-        pytest.param(
-            [entry("srv/"), entry("library", type=b"2", linkname="/srv")],
-            marks=pytest.mark.xfail(strict=True, reason="the files stay behind on the old root volume"),
-        ),
+        ([entry("library/books.db", b"empty")], "library"),
+        ([entry("srv/books.db", b"empty"), link("library", "/srv")], "srv"),
+        ([link("library", "var/new/-library")], "var/new/-library"),
+        ([link("library", "/srv"), link("srv/shelf", "../shelves"), entry("shelves/")], "srv"),
     ],
-    ids=["a file", "a link"],
+    ids=["a file", "a link", "a link to nothing", "two links"],
 )
 async def test_written_data_outranks_what_the_new_image_has_there(
-    cluster: ThreeNodes, new: list[Member]
+    cluster: ThreeNodes, new: list[Member], place: str
 ) -> None:
     await create(cluster, ostemplate=plain_image(cluster, 1, entry("library/")), start=1)
-    path(cluster, "library/books.db").write_text("mine")
-    await pct(cluster, "update-image", ostemplate=plain_image(cluster, 2, *new))
-    assert [each.read_text() for each in path(cluster, "").glob("*/books.db")] == ["mine"]
+    path(cluster, "library/shelf").mkdir()
+    for name in ("books.db", "shelf/novel"):
+        path(cluster, f"library/{name}").write_text("mine")
+    os.chown(path(cluster, "library"), 70, 70)
+    for number in (2, 3):
+        task = await pct(cluster, "update-image", ostemplate=plain_image(cluster, number, *new), prune=1)
+        assert (task.status, len(config(cluster).unused)) == ("OK", 1), task.log
+        assert {path(cluster, f"{place}/{name}").read_text() for name in ("books.db", "shelf/novel")} == {
+            "mine"
+        }
+        assert path(cluster, place).stat().st_uid == 70
+
+
+@pytest.mark.parametrize(
+    "target", ["/data/library", "/tmp", "/release", "/library", "/config", "/", "/mine/below"]
+)
+async def test_files_stay_on_the_old_root_volume_if_a_link_leads_to_no_place_for_them(
+    cluster: ThreeNodes, target: str
+) -> None:
+    first = plain_image(cluster, 1, entry("library/"))
+    await create(cluster, ostemplate=first, mp0="local:0.03125,mp=/data", start=1)
+    for name in ("library/books.db", "config/books.db", "books.db", "mine"):
+        path(cluster, name).write_text(name)
+    task = await pct(cluster, "update-image", ostemplate=plain_image(cluster, 2, link("library", target)))
+    assert "'/library/books.db'" in task.log and "stay behind" in task.log
+    assert all(path(cluster, name).read_text() == name for name in ("config/books.db", "books.db", "mine"))
+    task = await pct(cluster, "update-image", ostemplate=plain_image(cluster, 3), prune=1)
+    assert "is not pruned" in task.log
+
+
+async def test_an_edit_that_keeps_the_size_and_the_time_is_not_lost(cluster: ThreeNodes) -> None:
+    async def update(number: int) -> str:
+        image = plain_image(cluster, number, link("etc/mode", "a"))
+        return (await pct(cluster, "update-image", ostemplate=image, prune=1)).log
+
+    def edit(name: str, text: str) -> None:
+        before = (file := path(cluster, name)).lstat()
+        if file.is_symlink():
+            file.unlink()
+            file.symlink_to(text)
+        else:
+            file.write_text(text)
+        os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns), follow_symlinks=False)
+
+    await create(cluster, ostemplate=plain_image(cluster, 1, link("etc/mode", "a")), start=1)
+    edit("etc/app.conf", "changed 1")
+    edit("etc/mode", "b")
+    await update(2)
+    assert path(cluster, "etc/app.conf").read_text() == "changed 1"
+    assert path(cluster, "etc/mode").readlink().name == "b"
+    edit("etc/app.conf", "changed 2")
+    assert "stay on" in (await pct(cluster, "revert-image")).log
+    assert "is not pruned" in await update(3)
 
 
 async def test_pruning_spares_a_root_volume_with_files_that_no_other_has(cluster: ThreeNodes) -> None:

@@ -169,12 +169,16 @@ async def copy(source: Tree, target: Tree, log: Log, size_bytes: int = 0, folder
     await warn_about_flags(source, log.warn)
 
 
-async def copy_listed(source: Tree, target: Tree, paths: int, log: Log, size_bytes: int) -> None:
-    """Like ``copy``, for the paths in the open file ``paths``. Each begins with ./ and ends with a zero."""
-    reader = jail.command(
-        source, _tar(*_CREATE, "--no-recursion", "--null", "--files-from=-"), read_only=True
-    )
-    await _copy(reader, target, log, Selection(), size_bytes, paths)
+async def copy_listed(
+    source: Tree, target: Tree, paths: int, log: Log, size_bytes: int, *, folder: str, place: str
+) -> None:
+    """Like ``copy``, for the paths in the open file ``paths``. Each begins with a dot and ends with a zero.
+
+    The paths lie in the source's ``folder``, and go to the target's ``place``.
+    """
+    listed = ("--no-unquote", f"--directory=.{folder}", "--no-recursion", "--null", "--files-from=-")
+    reader = jail.command(source, _tar(*_CREATE, *listed), read_only=True)
+    await _copy(reader, target, log, Selection(), size_bytes, paths, place)
 
 
 async def copy_selected(source: Tree, target: Tree, log: Log, selection: Selection, size_bytes: int) -> None:
@@ -204,7 +208,13 @@ async def warn_about_flags(tree: Tree, warn: Callable[[str], None]) -> None:
 
 
 async def _copy(
-    reader: Sequence[str], target: Tree, log: Log, how: Selection, size_bytes: int, stdin: int = DEVNULL
+    reader: Sequence[str],
+    target: Tree,
+    log: Log,
+    how: Selection,
+    size_bytes: int,
+    stdin: int = DEVNULL,
+    place: str = "/",
 ) -> None:
     before = await asyncio.to_thread(shutil.disk_usage, target.root.path)
 
@@ -212,7 +222,9 @@ async def _copy(
         if size_bytes:
             log.progress(min((shutil.disk_usage(target.root.path).used - before.used) / size_bytes, 1.0))
 
-    messages, failure = await _run(stdin, reader, jail.command(target, _tar(*_EXTRACT)), report, how.pace)
+    below = () if place == "/" else ("--no-unquote", f"--directory=.{place}")
+    writer = jail.command(target, _tar(*_EXTRACT, *below))
+    messages, failure = await _run(stdin, reader, writer, report, how.pace)
     _conclude(messages, failure, "the files can't be copied", log, how.ignore_errors)
 
 
