@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import errno
 import shutil
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -30,6 +31,7 @@ from kvorum.core import recovery
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.intents import Intent
 from kvorum.core.reconciler import until
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.operations.disk_move import mirror
@@ -365,6 +367,40 @@ async def test_a_vm_that_has_never_run_is_removed(
     with pytest.raises(BackupError, match="no memory; the VM is removed"):
         await restored.restore()
     restored.assert_nothing_left()
+
+
+@pytest.mark.parametrize("end", ["a crash", "an error"])
+@pytest.mark.parametrize("step", ["runs_from_backup", "creates_guest", "has_run"])
+async def test_a_start_that_ends_between_two_records_leaves_no_locked_vm(
+    restored: Restored, monkeypatch: pytest.MonkeyPatch, step: str, end: str
+) -> None:
+    node, write = restored.node, Intent.write
+
+    def write_until_the_step(intent: Intent[Any], record: Any) -> None:
+        is_step = getattr(intent.record, step, None) not in (None, getattr(record, step, None))
+        if is_step:
+            raise Died if end == "a crash" else OSError(errno.EIO, "Input/output error")
+        write(intent, record)
+
+    with monkeypatch.context() as patch, pytest.raises((Died, BackupError)) as raised:
+        patch.setattr(Intent, "write", write_until_the_step)
+        if end == "a crash":
+            patch.setattr(node.unfinished, "_clean_up", AsyncMock())
+            patch.setattr(LiveRestores, "_drop", AsyncMock())
+        await restored.restore()
+    await restored.recover()  # the other clean-up may be late
+    await node.unfinished.recover_interrupted()
+    await restored.recover()
+    if step != "has_run":
+        restored.assert_nothing_left()
+        return
+    assert "is removed" not in str(raised.value)
+    assert node.manager.registry.lock(101) == ""
+    assert await node.manager.require_running(101).refresh() == "running"
+    await node.manager.stop(101)
+    restored.read("scsi0", "read -P 1 1M 3M")
+    restored.read("scsi1", "read -P 2 0 2M")
+    restored.assert_no_overlay()
 
 
 class Died(BaseException):

@@ -8,8 +8,8 @@
 5. The configuration is unlocked, QEMU switches to the new volumes, and the VM is resumed.
 
 Until the last step, the configuration has the lock ``create``. If the restore stops earlier, the VM is
-switched off (``Unfinished``). A VM that has never run is removed. Any other one stays, because the backup and
-the overlays together are its disks, and ``resuming`` repeats the steps. The backup is never modified.
+switched off (``Unfinished``). A VM that has never started is removed. Any other one stays, because the backup
+and the overlays together are its disks, and ``resuming`` repeats the steps. The backup is never modified.
 """
 
 from __future__ import annotations
@@ -199,7 +199,7 @@ class LiveRestore:
         self._manager.adopt(guest)
         # If the VM shuts itself down, its QEMU must keep running until the disks are restored.
         await guest.monitor.execute("set-action", {"shutdown": "pause"})
-        # From here on, an interruption must not remove the VM.
+        # From here on, an interruption must not remove the VM. This first record decides that alone.
         await durable.in_thread(operation.write, msgspec.structs.replace(operation.note, creates_guest=False))
         await self._note(has_run=True)
         await guest.resume()

@@ -147,7 +147,7 @@ class LiveRestores(Participant):
             self._hold(record.vmid, record.volume)
             restore = LiveRestore(self._manager, self._storages, config, intent, self._scratch, log)
             copied = [each for each in disks if each not in mirrored]
-            await self._watched(intent, archive, restore.run(archive, copied, room, operation))
+            await self._watched(intent, archive, operation, restore.run(archive, copied, room, operation))
 
     async def past_damage(self, vmid: int, backup: str) -> Work:
         """Returns the task that resumes a restore with zeros for damaged pieces. Raises ``KvorumError``."""
@@ -196,7 +196,11 @@ class LiveRestores(Participant):
         return isinstance(error, DamagedSource) or self._failures[vmid] >= MAX_FAILURES
 
     async def _watched(
-        self, intent: Intent[Record], archive: Archive, work: Coroutine[Any, Any, None]
+        self,
+        intent: Intent[Record],
+        archive: Archive,
+        operation: VolumeOperation,
+        work: Coroutine[Any, Any, None],
     ) -> None:
         """Await a restore, and drop its record unless that is still needed. Raises ``BackupError``."""
         try:
@@ -211,7 +215,7 @@ class LiveRestores(Participant):
                     f"; if the backup is damaged, 'qmrestore {record.volume or record.path} {record.vmid} "
                     "--live-restore 1 --skip-damaged 1' goes on with zeros for the bad pieces"
                 )
-            if not record.has_run:
+            if operation.note.creates_guest:
                 fate = "the VM is removed"
             elif self._is_done(record):
                 fate = "the VM stays, because its disks are completely restored; check that it runs"
@@ -222,7 +226,9 @@ class LiveRestores(Participant):
             ) from error
         finally:
             work.close()
-            if (record := intent.record) is not None and (not record.has_run or self._is_done(record)):
+            if (record := intent.record) is not None and (
+                operation.note.creates_guest or self._is_done(record)
+            ):
                 with contextlib.suppress(KvorumError, OSError):  # the finisher tries again
                     await self._drop(intent, record)
 
@@ -242,6 +248,13 @@ class LiveRestores(Participant):
         is_switching = (guest := self._manager.vm(vmid)) is not None and guest.record.paused_for_move
         is_unlocked = self._registry.exists(vmid) and self._registry.lock(vmid) != CREATE_LOCK
         return record.is_copied and is_unlocked and not is_switching
+
+    async def _has_started(self, vmid: int) -> bool:
+        """Returns whether a VM that has not run stays all the same, as no clean-up is going to remove it."""
+        for _, note in await self._unfinished.interrupted():
+            if isinstance(note, str) or (note.vmid == vmid and note.creates_guest):
+                return False
+        return self._registry.exists(vmid) and self._registry.lock(vmid) == CREATE_LOCK
 
     async def _drop(self, intent: Intent[Record], record: Record) -> None:
         for overlay in record.overlays:
@@ -271,7 +284,7 @@ class LiveRestores(Participant):
         await self._manager.store.transact((), who="root@pam")  # a commit may still be in flight
         if vmid in self._running or await asyncio.to_thread(intent.read) != record:
             return
-        if not record.has_run or self._is_done(record):
+        if self._is_done(record) or not (record.has_run or await self._has_started(vmid)):
             await self._drop(intent, record)
             return
         if not self._registry.exists(vmid):
@@ -320,7 +333,8 @@ class LiveRestores(Participant):
             raise GuestError(f"the live restore of VM {vmid} goes on already")
         with self._attempt(vmid) as intent:
             async with gate.hold(Operation(Kind.RESTORE, vmid, Origin.BACKUP, who=record.who, skiplock=True)):
-                if await asyncio.to_thread(intent.read) != record:
+                stays = record.has_run or await self._has_started(vmid)
+                if not stays or await asyncio.to_thread(intent.read) != record:
                     raise GuestError(f"the live restore of VM {vmid} has ended meanwhile")
                 await self._manager.end(vmid, "its live restore was interrupted")
                 skips = skips_damage or record.skips_damage
@@ -336,7 +350,7 @@ class LiveRestores(Participant):
                         with contextlib.suppress(KvorumError):  # the pool may be gone
                             await put_in_pool(self._manager.store, record.pool, vmid, who=record.who)
                     restore = LiveRestore(self._manager, self._storages, config, intent, self._scratch, log)
-                    await self._watched(intent, archive, restore.run(archive, (), room, operation))
+                    await self._watched(intent, archive, operation, restore.run(archive, (), room, operation))
 
     def _storage_of(self, config: VmConfig, key: str) -> StorageKind:
         if key not in config.disks or (volume := config.disks[key].volume) is None:
