@@ -1,6 +1,7 @@
 """Tests that a guest's earlier states outlast its moves, and go only by their rules."""
 
 import asyncio
+import contextlib
 import time
 from datetime import datetime, timedelta
 from types import SimpleNamespace
@@ -22,7 +23,7 @@ from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records import failover
 from kvorum.replication.transfer.target import Receiver
-from kvorum.storage import Storages, prune
+from kvorum.storage import StorageError, Storages, prune
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.roles.snapshots import Snapshots
 
@@ -352,3 +353,43 @@ async def test_an_earlier_replica_in_the_guests_disks_is_called_so_and_leads_to_
     assert row["description"].startswith("Earlier replica of replication job 100-0")
     with pytest.raises(KvorumError, match="lies in the disks of VM 100 itself; use 'qm timeline 100'"):
         await cloned(cluster, row["name"].removeprefix("replica-"))
+
+
+@pytest.mark.parametrize("step", ["run", "deletion"])
+async def test_a_passing_error_of_a_storage_takes_no_disk_from_the_points_in_old_disks(three_nodes, step):
+    nodes, real = three_nodes, DirectoryStorage.size
+    await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, scsihw="virtio-scsi-pci", start=1)
+    await nodes.write(100, 8, "scsi1")
+    await nodes.replicate(100, "n2")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"points": 9})
+    point = min((await points(nodes)).items())[1]
+    await migrate(nodes, "n2")
+    await power(nodes, "stop")
+    detached = nodes.config(100).disks["scsi1"].volume
+    await nodes.run("POST", f"{nodes.vm(100)}/config", {"delete": "scsi1"})
+    await nodes.run_replication(100)
+    await nodes["n2"].kill()
+    await nodes.take_over("n1")
+    await nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # only the test starts a run
+    await nodes["n2"].boot()
+    await nodes["n2"].service(LastStates).secure(100)
+    (state,) = (each for each in await nodes["n2"].service(LastStates).of(100) if each.points)
+    assert [each.disks["scsi1"] for each in state.points if each.id == point] == [str(detached)]
+
+    async def size(self, volume):
+        if volume == detached:
+            raise StorageError("storage 'local' does not answer")
+        return await real(self, volume)
+
+    async def take_step():
+        if step == "run":
+            await nodes.call("PUT", "/cluster/replication/100-0", {"disable": 0})
+            await nodes.run_replication(100)
+        elif state.id in [each.id for each in await nodes["n2"].service(LastStates).of(100)]:
+            await nodes.run("DELETE", "/kvorum/copies/100", {"copy": state.snapshot, "node": "n2"})
+
+    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(KvorumError, TaskFailed):
+        patch.setattr(DirectoryStorage, "size", size)
+        await take_step()
+    await take_step()
+    assert await cloned(nodes, point, "scsi1") == 8

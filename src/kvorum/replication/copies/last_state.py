@@ -518,16 +518,16 @@ class LastStates(Keeper):
             if key not in to_snapshot:
                 suffix = names.suffix(new, record.vmid)
                 volumes[key] = await history.copy(old, suffix, sizes[key], state.points), sizes[key]
-        await self._take_history(history, state)
+        await self._take_history(history, state, is_last_chance=False)
         if history.holders or history.taken:
             await asyncio.to_thread(replicas.register, await history.replica(volumes, state.points))
             await self._pass_on_history(state, history)
 
-    async def _take_history(self, history: OldHistory, state: LastState) -> None:
+    async def _take_history(self, history: OldHistory, state: LastState, *, is_last_chance: bool) -> None:
         """Give a replica the history in the volumes that it does not reuse. Skips completed steps."""
         in_points = {name for point in state.points for name in point.disks.values()}
         for name in sorted({*in_points, *state.former_volumes} - history.holders.keys()):
-            if await history.can_take(volume := VolumeId.parse(name)):
+            if await history.can_take(volume := VolumeId.parse(name), is_last_chance=is_last_chance):
                 is_kept_whole = not await self._free_for_change(state.vmid, volume)
                 await history.take(volume, state.points, is_kept_whole=is_kept_whole)
 
@@ -557,7 +557,7 @@ class LastStates(Keeper):
         job = core.aside_id(state.vmid, taken)
         history = OldHistory(self._storages, replicas, old_history.blank(state, job), None)
         async with self._receiver.exclusive(job):
-            await self._take_history(history, state)
+            await self._take_history(history, state, is_last_chance=True)
             if (aside := await history.aside(state, self._manager.store.node)).points:
                 await durable.in_thread(replicas.register, aside)
                 await self._pass_on_history(state, history)

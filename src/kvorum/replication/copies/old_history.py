@@ -172,12 +172,18 @@ class OldHistory:
         self.holders[str(old)] = str(made)
         return str(made)
 
-    async def can_take(self, volume: VolumeId) -> bool:
-        """Returns whether a volume is sound, and only the failover keeps it. A guest may have got it."""
+    async def can_take(self, volume: VolumeId, *, is_last_chance: bool) -> bool:
+        """Returns whether a volume is sound, and only the failover keeps it. A guest may have got it.
+
+        If its storage can't tell, the last state keeps the history, and a run goes on without it. Raises
+        ``StorageError`` instead if that last state is being deleted (``is_last_chance``).
+        """
         try:
             if await is_damaged(self._storages, volume) or not await exists(self._storages, volume):
                 return False
         except StorageError:
+            if is_last_chance:
+                raise
             return False
         claims = (await self._storages.volumes.claims([volume]))[volume]
         return all(each.type in (LastStateClaims.label, FailoverClaims.label) for each in claims)
