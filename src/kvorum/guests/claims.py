@@ -16,8 +16,9 @@ from kvorum.core import comments
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests import snapshot_tree
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.configs import CLASSES, parse_config
@@ -180,6 +181,18 @@ async def check_no_vm_waits(store: Store, storages: Storages, vmid: int, used: C
                 f"CT {vmid} can't get a new volume, because VM {ref.vmid} names the missing volume "
                 f"'{volume}' as {ref.location}; remove that from the VM, or choose another id"
             )
+
+
+def check_kept_disks(store: Store, config: GuestConfig, changes: Mapping[str, str]) -> None:
+    """Raise ``GuestError`` if new settings let a guest write to a disk that any snapshot keeps as it is."""
+    snapshot_tree.check_attaching(config, changes)
+    written = {disk.file for disk in snapshot_tree.left_out(config).values()}
+    volumes = {key: disk.volume for key, disk in parse_drives(changes).items() if disk.file not in written}
+    for key, volume in volumes.items():
+        if volume is None or (other := owner(volume)) is None or other == config.vmid:
+            continue
+        if (path := store.guests().get(str(other))) and (file := store.read(path)) is not None:
+            snapshot_tree.check_attaching(parse_config(other, file.text, path), {key: changes[key]})
 
 
 async def check_luns(

@@ -549,7 +549,7 @@ def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool, missi
 
 
 def check_attaching(config: GuestConfig, changes: Mapping[str, str]) -> None:
-    """Raise ``GuestError`` if new settings let the guest write to a disk that a snapshot keeps as it is."""
+    """Raise ``GuestError`` if new settings let any guest write to a disk that a snapshot keeps as it is."""
     drives = {k: d for k, d in parse_drives(changes).items() if not is_never_written(k, d)}
     if not drives or not any(COVERED in line for line in config.document.lines):
         return

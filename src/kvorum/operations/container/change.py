@@ -13,7 +13,7 @@ from typing import Protocol, cast
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import snapshot_tree
+from kvorum.guests.claims import check_kept_disks
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import (
     ConfigChange,
@@ -89,6 +89,7 @@ class ContainerChanges:
                 config = stored.with_raw_variables_in_env()
                 change = await variables.added_to(change, config)
             _check(config, change, running=running)
+            check_kept_disks(manager.store, config, change.changes)
             manager.gate.ask_participants(replace(operation, drives=_new_drives(config, change)))
             new = NewVolumes(manager.storages, self._volumes, vmid, _altered(config, change))
             await new.check()
@@ -165,7 +166,6 @@ def _check(config: ContainerConfig, change: ConfigChange, *, running: bool) -> N
     """Raise ``KvorumError`` for a change that contradicts itself or the container. Does no I/O."""
     change.check()
     check_protection(config, change)
-    snapshot_tree.check_attaching(config, change.changes)
     after, root = applied_to_stopped(config, change), parse_drives(change.changes).get(ROOT)
     is_correction = after.unprivileged and "unprivileged" in config.ignored  # of a mistyped value
     is_touched = "unprivileged" in {*change.changes, *change.delete}

@@ -20,7 +20,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests import firewall, snapshot_tree
-from kvorum.guests.claims import check_no_vm_waits
+from kvorum.guests.claims import check_kept_disks, check_no_vm_waits
 from kvorum.guests.config.model import sort_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.container_config import ROOT, Card, ContainerConfig
@@ -156,6 +156,7 @@ class Creation:
             raise ParameterError({ROOT: "a new container needs a new root volume; write STORAGE:GIB"})
         config.check_distinct(config.settings)
         await new.check()
+        check_kept_disks(ctx.store, plan.replaces or ContainerConfig.parse(vmid, ""), request.chosen)
         await check_no_vm_waits(ctx.store, self._storages, vmid, {name for name, _ in new.wanted.values()})
 
         async def run(log: TaskLog) -> None:

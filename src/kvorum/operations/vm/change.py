@@ -22,7 +22,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError, QmpLate, QmpRefused, RemovalRequested
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
-from kvorum.guests import snapshot_tree
+from kvorum.guests.claims import check_kept_disks
 from kvorum.guests.config import Disk, changes
 from kvorum.guests.config.changes import (
     ConfigChange,
@@ -97,7 +97,7 @@ class Changes:
             config = self._registry.vm_config(vmid)
             options.check()
             check_protection(config, options)
-            snapshot_tree.check_attaching(config, options.changes)
+            check_kept_disks(self._registry.store, config, options.changes)
             guest = self._manager.qemu(vmid)
             running = guest is not None
             if guest is not None:

@@ -10,7 +10,7 @@ from kvorum.access import put_in_pool, read_users, rights_on
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.stored_secrets import MASK
-from kvorum.guests.claims import check_luns
+from kvorum.guests.claims import check_kept_disks, check_luns
 from kvorum.guests.config import Disk
 from kvorum.guests.config.changes import ConfigChange, pending_notices, reverted
 from kvorum.guests.config.drives import is_disk_key, parse_drives
@@ -128,6 +128,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     manager.check_unused(p.vmid)
     await check_drives(storages, settings)
     await check_luns(storages, p.vmid, parse_drives(settings))
+    check_kept_disks(ctx.store, VmConfig.parse(p.vmid, ""), settings)
 
     async def run(log: TaskLog) -> None:
         if rights := rights_on(read_users(ctx.store), f"/vms/{p.vmid}"):

@@ -14,7 +14,7 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.stored_secrets import MASK
-from kvorum.guests.claims import check_luns
+from kvorum.guests.claims import check_kept_disks, check_luns
 from kvorum.guests.config.drives import parse_drives
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.vm_config import VmConfig
@@ -215,6 +215,7 @@ async def import_vm(ctx: Context, p: ImportParameters) -> Work:
     settings |= hardware_for(ctx, VmConfig.parse(p.vmid, ""), settings)
     await check_drives(ctx.service(Storages), settings)
     await check_luns(ctx.service(Storages), p.vmid, parse_drives(settings))
+    check_kept_disks(ctx.store, VmConfig.parse(p.vmid, ""), settings)
     warnings = await _network_warnings(ctx, p.vmid, settings)
 
     async def show(log: TaskLog) -> None:
