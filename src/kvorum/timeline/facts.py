@@ -61,7 +61,7 @@ async def _for_backup(
 ) -> Facts:
     scope, damage = undo.scope(ctx, config), await undo.damage_of(ctx, config)
     obstacle = effect(Code.DAMAGED) if damage.is_serious else await _obstacle_to_snapshot(ctx, config, scope)
-    can_stay = obstacle is not None and obstacle.code is not Code.NO_SPACE and not config.template
+    can_stay = obstacle is not None and obstacle.code is not Code.NO_SPACE
     obstacle = obstacle or await _obstacle_to_new_disks(ctx, config, target, wishes)
     return replace(
         facts,

@@ -406,3 +406,82 @@ async def test_the_plans_name_a_disk_whose_later_writes_no_undo_takes_back(three
     await configure(nodes, scsi2=raw)
     text, _ = await undo(nodes, task)
     assert "data of scsi2 stays" in text and files(nodes)["scsi1"] == raw
+
+
+@pytest.mark.parametrize("way", ["command", "plan"])
+async def test_a_restore_over_a_template_keeps_its_disks_as_unused_ones(three_nodes, way):
+    """The command's backup is the template's, and the plan's is from before that."""
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    earlier = await back_up(nodes)
+    await nodes.write(100, 2)
+    await power(nodes, "stop")
+    await nodes.run("POST", f"{nodes.vm(100)}/template")
+    former = files(nodes)["scsi0"]
+    if way == "plan":
+        await go_back(nodes, earlier)
+    else:
+        (entry,) = await entries(nodes, id=await back_up(nodes))
+        await nodes.run(
+            "POST", "/nodes/n1/qemu", {"vmid": 100, "archive": entry["places"][0]["volid"], "force": 1}
+        )
+    assert [disk.file for disk in nodes.config(100).unused.values()] == [former]
+    assert nodes.config(100).template == ("/base-100-" in files(nodes)["scsi0"]) == (way == "command")
+    await nodes.run("POST", f"{nodes.vm(100)}/migrate", {"target": "n2", "with-local-disks": 1})
+    await configure(nodes, scsi0=nodes.config(100).unused["unused0"].file)
+    await nodes.run("POST", f"{nodes.vm(100)}/template")
+    await nodes.run("POST", f"{nodes.vm(100)}/clone", {"newid": 101, "full": 1})
+    assert nodes.read(101) == 2
+    await configure(nodes, delete=",".join(nodes.config(100).unused))
+    assert await volumes(nodes) == {files(nodes)["scsi0"]}
+
+
+@needs_mounts
+async def test_a_restore_over_a_containers_template_keeps_its_volume(cluster):
+    await plain_containers.create(cluster)
+    await cluster.call("POST", "/nodes/n1/lxc/200/template")
+    (entry,) = await entries(cluster, 200, id=await back_up(cluster, 200))
+    (former,) = await volumes(cluster, 200)
+    request = {"vmid": 200, "ostemplate": entry["places"][0]["volid"], "restore": 1, "force": 1}
+    await cluster.run("POST", "/nodes/n1/lxc", request)
+    config = await cluster.call("GET", "/nodes/n1/lxc/200/config")
+    assert (config["template"], config["unused0"]) == (1, former) and former in await volumes(cluster, 200)
+
+
+async def test_another_guest_may_only_read_the_raw_disk_of_a_kept_state_and_then_keeps_it(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=RAW)
+    former = files(nodes)["scsi0"]
+    await restore(nodes, await back_up(nodes))
+    await nodes.create(101)
+    for path, request in (("/nodes/n1/qemu", {"vmid": 102}), (f"{nodes.vm(101)}/config", {})):
+        with pytest.raises(KvorumError, match="only copy of snapshot 'undo-"):
+            await nodes.run("POST", path, {**request, "scsi1": former})
+    await nodes.run("POST", f"{nodes.vm(101)}/config", {"scsi1": f"{former},ro=1"})
+    await after_hours(nodes, 25)
+    assert not await kept_states(nodes) and former in await volumes(nodes)
+
+
+async def test_a_kept_states_expiry_leaves_a_disk_that_another_guest_has(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=RAW)
+    await nodes.create(101, scsi0=(former := files(nodes)["scsi0"]))
+    await restore(nodes, await back_up(nodes))
+    await nodes.run("POST", f"{nodes.vm(101)}/config", {"scsi0": f"{former},discard=on"})
+    await after_hours(nodes, 25)
+    assert not await kept_states(nodes) and former in await volumes(nodes)
+
+
+@needs_mounts
+async def test_no_other_container_mounts_the_raw_volume_of_a_kept_state(cluster):
+    await plain_containers.create(cluster)
+    (entry,) = await entries(cluster, 200, id=await back_up(cluster, 200))
+    (former,) = await volumes(cluster, 200)
+    request = {"vmid": 200, "ostemplate": entry["places"][0]["volid"], "restore": 1}
+    await cluster.run("POST", "/nodes/n1/lxc", {**request, "force": 1})
+    other, mount = {**request, "vmid": 201}, {"mp0": f"{former},mp=/old"}
+    with pytest.raises(KvorumError, match="only copy of snapshot 'undo-"):
+        await cluster.run("POST", "/nodes/n1/lxc", other | mount)
+    await cluster.run("POST", "/nodes/n1/lxc", other)
+    with pytest.raises(KvorumError, match="only copy of snapshot 'undo-"):
+        await cluster.call("PUT", "/nodes/n1/lxc/201/config", mount)

@@ -148,10 +148,11 @@ async def for_restore(
     ctx: Context, options: RestoreOptions, config: GuestConfig
 ) -> tuple[RestoreOptions, list[str]]:
     """Returns the options with what a restore over a guest can keep, and a warning about the rest."""
-    if options.is_planned or config.template:
+    if options.is_planned:
         return options, []
     damage = await damage_of(ctx, config)
-    is_possible = not (damage.is_serious or config.lock or scope(ctx, config).unable or is_full(ctx, config))
+    is_barred = bool(config.template or config.lock)
+    is_possible = not (damage.is_serious or is_barred or scope(ctx, config).unable or is_full(ctx, config))
     warnings = [f"the volume of {key} is missing, so the kept states lack it" for key in sorted(damage.keys)]
     if lost := sorted({*tree.names_of(config)} - tree.surviving(config, damage.missing).keys()):
         warnings.append(f"their disks are missing, so these snapshots are lost: {', '.join(lost)}")
