@@ -12,7 +12,7 @@ from kvorum.cli.failures import CommandFailure
 
 def confirmation(client: Client, parameters: Values, read: Read = input) -> dict[str, str]:
     """Returns the parameter ``confirm`` if it is needed and missing. Raises ``CommandFailure``."""
-    node = parameters.get("drill") or parameters.get("pull-plug")
+    node = parameters.get("drill") or parameters.get("pull-plug") or parameters.get("outage")
     if not node or "confirm" in parameters:
         return {}
     plan: Any = client.call("GET", "/kvorum/cluster/selftest/plan", dict(parameters))

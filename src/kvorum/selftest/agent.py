@@ -33,6 +33,7 @@ from kvorum.qemu.runtime import RunFiles
 from kvorum.rolling.local import Host
 from kvorum.selftest import guest, obstacles, pulse, runs, wire
 from kvorum.selftest import storages as chosen
+from kvorum.selftest.outage import Outage
 from kvorum.selftest.steps import Bridge, Facts, OnGuest, OnNode, Pulse, Step
 from kvorum.storage import Storages
 from kvorum.tasks import TaskRunner
@@ -60,6 +61,7 @@ class Agent:
         self._manager, self._storages = ctx.service(GuestManager), ctx.service(Storages)
         self._listeners: dict[range, wire.Listener] = {}
         self._writers: dict[range, pulse.Writer] = {}
+        self._outages: dict[range, Outage] = {}
         self._changing = asyncio.Lock()
         """Keeps a step from starting something after the clean-up has begun."""
 
@@ -89,6 +91,8 @@ class Agent:
                 listener.close()
             if writer := self._writers.pop(run, None):
                 writer.stop()
+            await self._outage(run).end()
+            del self._outages[run]
             for file in (self._image(run), self._pulse_file(run)):
                 for path in (file, file.with_name(file.name + durable.TEMP_SUFFIX)):
                     await durable.in_thread(durable.remove, path)
@@ -109,6 +113,9 @@ class Agent:
 
     def _pulse_file(self, run: range) -> Path:
         return self._paths.database.with_name(f"selftest-{run[0]}")
+
+    def _outage(self, run: range) -> Outage:
+        return self._outages.setdefault(run, Outage(self._paths.run / f"selftest-{run[0]}.outage"))
 
     async def _survey(self) -> Facts:
         facts = await self._manager.starter.check_kvm(load_module=False)
@@ -154,6 +161,13 @@ class Agent:
                 self._writers[run] = await durable.in_thread(pulse.Writer, self._pulse_file(run))
             case "freeze":
                 return await self._freeze()
+            case "outage":
+                if found := await obstacles.on_this_node(self._ctx):
+                    raise KvorumError(" ".join(found))
+                vmids = [each.vmid for each in self._manager.all_running()]
+                await self._outage(run).begin(step.seconds, vmids)
+            case "outage-notes":
+                return self._outage(run).notes()
             case _:
                 raise KvorumError(f"node '{self._store.node}' has lost track of the self-test; repeat it")
         return None
@@ -257,6 +271,7 @@ def _plain_call(node: str, step: OnGuest) -> _Call:
     vm, job = f"/nodes/{node}/qemu/{step.vmid}", f"{step.vmid}-0"
     new_job = {"id": job, "type": "local", "target": step.target}
     backup = {"vmid": step.vmid, "storage": step.target, "mode": "snapshot", "remove": 0, "protected": 0}
+    rule = {"type": "node-affinity", "rule": runs.rule_of(step.vmid), "strict": 1}
     calls: dict[str, _Call] = {
         "start": ("POST", f"{vm}/status/start", {}),
         "stop": ("POST", f"{vm}/status/stop", {}),
@@ -268,6 +283,7 @@ def _plain_call(node: str, step: OnGuest) -> _Call:
         "add-sync-job": ("POST", "/cluster/replication", {**new_job, "mode": "sync"}),
         "replicate": ("POST", f"/kvorum/nodes/{node}/replication/{job}/run", {}),
         "migrate": ("POST", f"{vm}/migrate", {"target": step.target, "online": 1, "with-local-disks": 1}),
+        "pin": ("POST", "/cluster/ha/rules", {**rule, "resources": f"vm:{step.vmid}", "nodes": node}),
         "unmanage": ("DELETE", f"/cluster/ha/resources/vm:{step.vmid}", {}),
         "manage": ("POST", "/cluster/ha/resources", {"sid": f"vm:{step.vmid}", "state": "started"}),
     }

@@ -1,7 +1,9 @@
-"""Lets a node fail under test VMs, by its watchdog or by a power cut, and measures what follows.
+"""Lets a node fail under test VMs, by its watchdog, a power cut or an outage, and measures what follows.
 
 Each storage gets a VM under HA, with a synchronous replica if the storage is local. For a power cut, each
-storage also gets a VM that stays on the node, and shows after the boot what the disk has kept.
+storage also gets a VM that stays on the node, and shows after the boot what the disk has kept. For an
+outage, each local storage also gets a VM under HA that a rule ties to the node. That VM must go on with
+its memory.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import DeadlineExceeded, KvorumError, Unreachable
 from kvorum.core.reconciler import Reconciler, running, until
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons import records as fencing_records
@@ -22,19 +24,28 @@ from kvorum.ha.status.reports import lrm_reports
 from kvorum.interface import Context
 from kvorum.replication.records import primary
 from kvorum.replication.records.freshness_reader import FreshnessReader
-from kvorum.selftest import failure, guest, obstacles
+from kvorum.selftest import failure, guest, obstacles, outage
 from kvorum.selftest import storages as chosen
 from kvorum.selftest.report import Mode, Place
 from kvorum.selftest.session import POLL_S, Session, Vm, ask
-from kvorum.selftest.steps import OnNode, Pulse
+from kvorum.selftest.steps import OnNode, OutageNotes, Pulse
+from kvorum.store import Store
 
 READY_S, FAILOVER_S, CUT_S, RETURN_S = 90.0, 300.0, 900.0, 1800.0
 RECHECK_S = 3.0
+OUTAGE_S, RESUME_S = 45, 120
+
+
+def outage_s(store: Store, node: str) -> int:
+    """Returns the length of a node's outage. It outlasts the takeover, which a slow watchdog delays."""
+    late_s = sum(late.reset_s for late in late_resets.read(store, [node]).values())
+    return min(OUTAGE_S + round(late_s), outage.MAX_S)
 
 
 async def find_obstacles(ctx: Context, mode: Mode, node: str) -> list[str]:
     """Returns the reasons why a node must not fail now."""
-    found = await obstacles.in_cluster(ctx, node, needs_ha=mode == "drill")
+    found = await obstacles.in_cluster(ctx, node, needs_ha=mode != "pull-plug")
+    found += obstacles.against_outage(ctx.store, node) if mode == "outage" else []
     return found or await ask(ctx, node, OnNode("obstacles"), list[str])
 
 
@@ -47,7 +58,7 @@ class Drill:
         self._moving: list[Vm] = []
         self._staying: list[Vm] = []
         self._own: set[int] = set()
-        self._taken_at: float | None = None
+        self._taken_at: dict[int, float] = {}
         self._is_decided = False
         self._failover_s = FAILOVER_S
         self._arrived: dict[int, tuple[str, float, guest.Count]] = {}
@@ -73,6 +84,9 @@ class Drill:
 
         followers = [asyncio.create_task(self._follow(vm)) for vm in self._moving]
         async with cancelled_on_exit(*followers), running(Reconciler("signs of life", listen)):
+            if self._mode == "outage":
+                await self._cut_off(seen, followers)
+                return
             frozen_at = await self._fail(seen)
             await self._await_return(seen, followers)
         self._judge(seen, frozen_at, watchdog)
@@ -95,6 +109,9 @@ class Drill:
         for entry in chosen.holding(session.storages, self._node, "images"):
             moving, staying = (Vm(session, next(self._vmids), self._node, entry) for _ in range(2))
             self._own |= {moving.vmid, staying.vmid}
+            if self._mode == "outage" and entry.shared:
+                session.add(staying.place("pause").row("only-local"))
+                continue
             with session.trying(moving.place("failover")) as place:
                 if not obstacles.has_ha(self._store):
                     session.add(place.row("no-ha"))
@@ -109,6 +126,15 @@ class Drill:
                     await staying.create()
                     await staying.boot()
                     self._staying.append(staying)
+            elif self._mode == "outage":
+                with session.trying(staying.place("pause")):
+                    await staying.create()
+                    await staying.boot()
+                    await staying.do("pin")
+                    await self._manage(staying)
+                    self._staying.append(staying)
+        if self._mode == "outage" and not self._staying:
+            raise KvorumError(f"no test VM runs on a local storage, so node '{self._node}' was not cut off")
         if self._mode == "drill" and not self._moving:
             raise KvorumError(f"no test VM could fail over, so node '{self._node}' was not reset")
 
@@ -119,10 +145,6 @@ class Drill:
             record, replicas = primary.stored(store, vm.vmid), FreshnessReader(store).of(vm.vmid)
             return record and record.in_sync and any(replica.usable for replica in replicas)
 
-        def is_managed() -> object:
-            status = read_status(store).resources.get(f"vm:{vm.vmid}")
-            return status and status.seen and status.running
-
         await vm.create()
         if not vm.entry.shared:
             await vm.do("add-sync-job", partner)
@@ -130,10 +152,17 @@ class Drill:
         await vm.boot()
         if not (vm.entry.shared or await _wait(is_in_sync, READY_S)):
             raise KvorumError(f"the test VM did not come into sync within {READY_S:g} s")
+        await self._manage(vm)
+        self._moving.append(vm)
+
+    async def _manage(self, vm: Vm) -> None:
+        def is_managed() -> object:
+            status = read_status(self._store).resources.get(f"vm:{vm.vmid}")
+            return status and status.seen and status.running
+
         await vm.do("manage")
         if not await _wait(is_managed, READY_S):
             raise KvorumError(f"HA did not take charge of the test VM within {READY_S:g} s")
-        self._moving.append(vm)
 
     def _check_guests(self, seen: failure.Sightings) -> None:
         needed = {vm.vmid for vm in (*self._moving, *self._staying)}
@@ -195,20 +224,70 @@ class Drill:
             return is_online and seen.back is not None
 
         def is_decided() -> bool:
-            keeps_vms = (
-                is_back() and self._taken_at is None and node not in fencing_records.files(self._store)
-            )
+            keeps_vms = is_back() and not self._taken_at and node not in fencing_records.files(self._store)
             return keeps_vms or all(each.done() for each in followers)
 
         self._failover_s += sum(late.extension_s for late in late_resets.read(self._store, [node]).values())
         self._is_decided = await _wait(is_decided, self._failover_s)
-        for vm in (vm for vm in self._moving if vm.vmid in self._arrived):
-            with contextlib.suppress(KvorumError):  # its node can disarm the watchdog while a vote is missing
-                await vm.do("unmanage")
+        await self._release_arrived()
         if is_cut:
             await self._session.save("power")
         self._say(0.7, f"Switch {node} on again." if is_cut else f"Waiting for {node}'s boot.")
         await _wait(is_back, RETURN_S)
+
+    async def _release_arrived(self) -> None:
+        for vm in (vm for vm in self._moving if vm.vmid in self._arrived):
+            with contextlib.suppress(KvorumError):  # its node can disarm the watchdog while a vote is missing
+                await vm.do("unmanage")
+
+    async def _cut_off(self, seen: failure.Sightings, followers: list[asyncio.Task[None]]) -> None:
+        """Let the node cut itself off, and add the rows."""
+        node, seconds = self._node, outage_s(self._store, self._node)
+        self._say(0.4, f"{node} loses its network for {seconds} s. It must pause its test VMs.")
+        await ask(self._ctx, node, OnNode("outage", seconds=seconds))
+        ends = time.monotonic() + outage.ANSWER_S + seconds
+        self._failover_s = seconds
+        await _wait(lambda: all(each.done() for each in followers), seconds)
+        await self._release_arrived()
+        self._say(0.6, f"Waiting for {node}'s return.")
+        await _wait(lambda: time.monotonic() >= ends, seconds + outage.ANSWER_S)
+        notes, counting = await self._await_resumption(seen)
+        add = self._session.add
+        if seen.back is not None or notes is None:
+            add(Place("pause", node).row("was-reset" if seen.back else "stays-away", seconds=RESUME_S))
+            return
+        for vm in self._staying:
+            counts_on = vm.vmid in counting
+            add(failure.pause(vm.place("pause"), notes, vm.vmid, counts_on=counts_on, waited_s=RESUME_S))
+        for vm in (vm for vm in self._moving if vm.vmid in self._taken_at):
+            taken_at = self._taken_at[vm.vmid] - seen.offset
+            add(failure.takeover(vm.place("fencing"), notes, vm.vmid, taken_at, RESUME_S))
+        self._judge_failovers(seen, notes.began + seen.offset)
+
+    async def _await_resumption(self, seen: failure.Sightings) -> tuple[OutageNotes | None, set[int]]:
+        """Returns the node's notes if it answers, and the VMs that have written since their thaw."""
+        answers: list[OutageNotes] = []
+        first_counts: dict[int, int] = {}
+        counting: set[int] = set()
+
+        async def is_over() -> bool:
+            if seen.back is not None:
+                return True
+            if seen.heard_at < since or not self._store.membership.is_online(self._node):
+                return False
+            try:
+                answers.append(notes := await ask(self._ctx, self._node, OnNode("outage-notes"), OutageNotes))
+            except (Unreachable, DeadlineExceeded):
+                return False
+            gone = {vmid for vmid, course in notes.courses.items() if course.ended_at is not None}
+            for vmid, count in seen.last.counts.items():
+                counting.update([vmid] * (count > first_counts.setdefault(vmid, count)))
+            return {vm.vmid for vm in self._staying} <= counting | gone and self._taken_at.keys() <= gone
+
+        since = time.monotonic()
+        with contextlib.suppress(TimeoutError):
+            await until(is_over, every_s=5 * POLL_S, within_s=RESUME_S)
+        return (answers[-1] if answers else None), counting
 
     async def _follow(self, vm: Vm) -> None:
         async def count() -> guest.Count | None:
@@ -217,17 +296,22 @@ class Drill:
             return None
 
         await until(lambda: vm.node != vm.home, on=[self._store.on_files("nodes/")])
-        self._taken_at = self._taken_at or time.monotonic()
+        self._taken_at[vm.vmid] = time.monotonic()
         first = await until(count, every_s=POLL_S)
         self._arrived[vm.vmid] = (vm.node, time.monotonic(), first)
 
     def _judge(self, seen: failure.Sightings, frozen_at: float | None, watchdog: str) -> None:
         add = self._session.add
         if self._moving:
-            row = failure.fencing(Place("fencing", self._node), seen, frozen_at, self._taken_at, watchdog)
+            taken_at = min(self._taken_at.values(), default=None)
+            row = failure.fencing(Place("fencing", self._node), seen, frozen_at, taken_at, watchdog)
             add(*(failure.with_fence_device(row) if devices_of(self._store, self._node) else [row]))
         if seen.back is None:
             add(Place("node", self._node).row("stays-off", seconds=round(RETURN_S)))
+        self._judge_failovers(seen, frozen_at or seen.heard_at)
+
+    def _judge_failovers(self, seen: failure.Sightings, failed_at: float) -> None:
+        add = self._session.add
         for vm in self._moving:
             place = vm.place("failover")
             if vm.vmid not in self._arrived:
@@ -237,8 +321,7 @@ class Drill:
                 add(place.row("skipped"))
             else:
                 node, at, count = self._arrived[vm.vmid]
-                seconds = at - (frozen_at or seen.heard_at)
-                add(failure.failover(place, node, seconds, seen.flushed[vm.vmid], count))
+                add(failure.failover(place, node, at - failed_at, seen.flushed[vm.vmid], count))
 
     async def _read_disks(self, seen: failure.Sightings) -> None:
         add, place = self._session.add, Place("store-flushes", self._node)

@@ -1,4 +1,7 @@
-"""Judges what was seen of a node's failure. Does no I/O. All times are on the watching node's clock."""
+"""Judges what was seen of a node's failure. Does no I/O.
+
+All times are on the watching node's clock, except those of an outage's notes.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from dataclasses import dataclass, field
 
 from kvorum.selftest import guest
 from kvorum.selftest.report import Place, Row
-from kvorum.selftest.steps import Pulse
+from kvorum.selftest.steps import Course, OutageNotes, Pulse
 
 CUT_S = 2.0
 """A node that wrote to its disk this long after its last answer has lost its network, and not its power."""
@@ -68,6 +71,34 @@ def with_fence_device(row: Row) -> list[Row]:
     place = Place(row.check, row.node)
     margins = [place.row("was-off", margin=row.values["margin"])] if row.code == "reset" else []
     return [*margins, place.row("fence-device")]
+
+
+def _paused_at(course: Course, notes: OutageNotes) -> float | None:
+    """Returns since when a VM was paused without a break until the outage's end."""
+    is_broken = any(at is not None and at < notes.ends for at in (course.thawed_at, course.ended_at))
+    return course.paused_at if not is_broken and (course.paused_at or notes.ends) < notes.ends else None
+
+
+def pause(place: Place, notes: OutageNotes, vmid: int, *, counts_on: bool, waited_s: int) -> Row:
+    """Returns the row of a VM that has stayed. ``counts_on`` says that it writes again, with its memory."""
+    course = notes.courses[vmid]
+    if course.ended_at is not None:
+        return place.row("restarted")
+    if (paused_at := _paused_at(course, notes)) is None:
+        return place.row("not-paused")
+    if course.thawed_at is None or not counts_on:
+        return place.row("not-resumed", seconds=waited_s)
+    return place.row("went-on", seconds=paused_at - notes.began, after=course.thawed_at - notes.ends)
+
+
+def takeover(place: Place, notes: OutageNotes, vmid: int, taken_at: float, waited_s: int) -> Row:
+    """Returns whether a VM was paused before HA gave it away. ``taken_at`` is by the clock of the notes."""
+    course = notes.courses[vmid]
+    if (paused_at := _paused_at(course, notes)) is None or taken_at <= paused_at:
+        return place.row("late-pause")
+    if course.ended_at is None:
+        return place.row("not-ended", seconds=waited_s)
+    return place.row("was-paused", margin=taken_at - paused_at)
 
 
 def failover(place: Place, node: str, seconds: float, flushed: int, count: guest.Count) -> Row:

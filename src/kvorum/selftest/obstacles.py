@@ -1,4 +1,4 @@
-"""Finds the reasons why a node must not be reset or lose its power for a test."""
+"""Finds the reasons why a node must not be reset, cut off or lose its power for a test."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from kvorum.core.guest_types import named
 from kvorum.guests.fit import local_disks
 from kvorum.guests.registry import containers
 from kvorum.guests.selftest_ids import is_selftest
+from kvorum.ha.daemons.fence_agents import devices_of
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import Mode, vmid_of
 from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
@@ -69,11 +70,23 @@ async def in_cluster(ctx: Context, node: str, *, needs_ha: bool) -> list[str]:
     if node == store.node:
         found.append(f"{node} can't watch its own failure. Start this test on another node.")
     if not has_ha(store):
-        return found + needs_ha * [f"A drill needs HA, and HA must be armed. Run on every node: {ENABLE}"]
+        return found + needs_ha * [f"This test needs HA, and HA must be armed. Run on every node: {ENABLE}"]
     if (report := lrm_reports(store)[node]).watchdog.problem:
         found.append(f"{node} has no usable watchdog. {report.watchdog.problem}")
     if report.mode is Mode.MAINTENANCE or node in read_status(store).maintenance:
         found.append(f"{node} is in maintenance, so HA would move the test VM away. End the maintenance.")
+    return found
+
+
+def against_outage(store: Store, node: str) -> list[str]:
+    """Returns why an outage would reset a node or switch it off, as sentences."""
+    found, report = [], lrm_reports(store).get(node)
+    if report is not None and report.pause_obstacle:
+        found.append(
+            f"{node} can't pause its HA guests, so an outage would reset it. {report.pause_obstacle}"
+        )
+    if devices_of(store, node):
+        found.append(f"A fence device would switch {node} off in an outage. Test that with a drill instead.")
     return found
 
 

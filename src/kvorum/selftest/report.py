@@ -21,9 +21,9 @@ FILE = "selftest-report.json"
 Result = Literal["passed", "failed", "not-tested"]
 Check = Literal[
     "node", "kvm", "ports", "packets", "qdevice", "bridge", "run", "snapshot", "backup", "replication",
-    "migration", "fencing", "failover", "flushes", "store-flushes", "clean-up",
+    "migration", "pause", "fencing", "failover", "flushes", "store-flushes", "clean-up",
 ]  # fmt: skip
-Mode = Literal["default", "drill", "pull-plug"]
+Mode = Literal["default", "drill", "pull-plug", "outage"]
 
 _SENTENCES: Mapping[Result, Mapping[str, str]] = {
     "passed": {
@@ -38,6 +38,8 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "replicated": "to {nodes}",
         "migrated": "live to {nodes}, with all writes",
         "reset": "reset after {seconds} s, with a safety margin of {margin} s ({watchdog})",
+        "went-on": "paused {seconds} s into the outage, and went on with its memory {after} s after its end",
+        "was-paused": "the VM was paused {margin} s before its takeover, and has ended after the outage",
         "was-off": "the node was off {margin} s before the takeover",
         "failed-over": "ran on {nodes} after {seconds} s, and lost none of {count} flushed writes",
         "kept": "no loss in 1 power cut, with {count} flushed writes",
@@ -60,6 +62,13 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "network-mtu": "{bytes} bytes don't arrive from {nodes}; lower the network's MTU or raise the link's",
         "late": "the watchdog is late: the node still ran {margin} s after the takeover, so a guest can run "
         "twice; run 'ha-manager watchdog-test' there ({watchdog})",
+        "not-paused": "the VM was not paused until the outage's end; see 'journalctl -u pve-ha-lrm' there",
+        "not-resumed": "the VM did not go on within {seconds} s after the outage; see 'ha-manager status'",
+        "restarted": "the VM has lost its memory; see 'journalctl -u pve-ha-lrm' there",
+        "was-reset": "the node was reset instead of pausing; see 'journalctl -b -1 -u pve-ha-lrm' there",
+        "late-pause": "the VM was not paused from its takeover to the outage's end, so a guest can run twice",
+        "not-ended": "the old VM still exists {seconds} s after the outage, although HA has moved it",
+        "stays-away": "the node has not answered within {seconds} s after the outage",
         "failover-lost": "ran on {nodes} after {seconds} s, but lost {lost} of {count} flushed writes",
         "no-failover": "the VM did not run on another node within {seconds} s; see 'ha-manager status'",
         "lost": "lost {lost} of {count} flushed writes; the disk or its controller ignores flushes",
@@ -81,6 +90,8 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "busy": "another backup is running on the node",
         "skipped": "an earlier step has failed",
         "needs-drill": "needs 'pvecm selftest --drill NODE'",
+        "needs-outage": "needs 'pvecm selftest --outage NODE'",
+        "only-local": "the outage is tested only on local storages",
         "needs-plug": "needs 'pvecm selftest --pull-plug NODE'",
         "no-ha": "HA does not run on all nodes, or is disarmed",
         "no-cut": "the node went on running after it fell silent, so this was no power cut",
@@ -92,7 +103,9 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
     },
 }
 CODES = {code: (result, text) for result, texts in _SENTENCES.items() for code, text in texts.items()}
-_NO_NAMES = {"qemu", "ports", "bytes", "ms", "seconds", "margin", "watchdog", "count", "lost", "version"}
+_NO_NAMES = {
+    "qemu", "ports", "bytes", "ms", "seconds", "after", "margin", "watchdog", "count", "lost", "version",
+}  # fmt: skip
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -139,7 +152,7 @@ class Report(msgspec.Struct, frozen=True):
     types: dict[str, str]
     """The type of each storage."""
     node: str = ""
-    """The node that is reset or loses its power."""
+    """The node that is reset, cut off or loses its power."""
     waits_for: Literal["", "cut", "power"] = ""
 
 

@@ -44,6 +44,11 @@ def path_of(vmids: range) -> str:
     return f"{selftest_ids.FOLDER}/{vmids[0]}-{vmids[-1]}.json"
 
 
+def rule_of(vmid: int) -> str:
+    """Returns the name of the HA rule that ties a test VM to its node."""
+    return f"selftest-{vmid}"
+
+
 def read_all(store: Store) -> dict[range, Run]:
     """Returns the readable records, by the ids of their VMs."""
     files = {vmids: store.read(path) for path, vmids in selftest_ids.by_path(store).items()}

@@ -72,18 +72,38 @@ class Pulse(msgspec.Struct, frozen=True):
     running: list[int]
 
 
+class Course(msgspec.Struct, frozen=True):
+    """What the kernel has done with a test VM's processes since an outage began, by the node's clock."""
+
+    paused_at: float | None = None
+    thawed_at: float | None = None
+    ended_at: float | None = None
+
+
+class OutageNotes(msgspec.Struct, frozen=True):
+    """The answer to ``outage-notes``. It has no courses before the outage has begun."""
+
+    began: float = 0.0
+    ends: float = 0.0
+    courses: dict[int, Course] = {}
+
+
 class OnNode(msgspec.Struct, frozen=True, tag=True):
     """A step that concerns the whole node."""
 
     action: Literal[
-        "survey", "obstacles", "backs-up", "listen", "send", "heard", "start-pulse", "pulse", "freeze"
-    ]
+        "survey", "obstacles", "backs-up", "listen", "send", "heard", "start-pulse", "pulse", "freeze",
+        "outage", "outage-notes",
+    ]  # fmt: skip
     probes: dict[int, Probe] = {}
+    seconds: int = 0
+    """The length of an outage."""
 
 
 Action = Literal[
     "create", "start", "stop", "count", "snapshot", "roll-back", "delete-snapshot", "back-up", "restore",
     "add-job", "add-sync-job", "replicate", "migrate", "manage", "unmanage", "create-windows", "has-booted",
+    "pin",
 ]  # fmt: skip
 
 

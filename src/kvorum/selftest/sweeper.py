@@ -19,7 +19,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.registry import Registry
 from kvorum.guests.selftest_ids import FOLDER
 from kvorum.ha.settings.changes import read_file
-from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.settings.config import RESOURCES, RULES
 from kvorum.interface import ROOT, Context
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.protection.setup.steps import Steps
@@ -100,9 +100,11 @@ class Sweeper:
                 await self._tasks.stop(str(upid), "the end of the self-test")
 
     async def _destroy(self, vmid: int) -> None:
-        vm = f"/nodes/{self._store.node}/qemu/{vmid}"
+        vm, rule = f"/nodes/{self._store.node}/qemu/{vmid}", runs.rule_of(vmid)
         if any(section.id == str(vmid) for section in read_file(self._store, RESOURCES).file.sections):
             await self._call("DELETE", f"/cluster/ha/resources/vm:{vmid}", {})
+        elif any(section.id == rule for section in read_file(self._store, RULES).file.sections):
+            await self._call("DELETE", f"/cluster/ha/rules/{rule}", {})  # otherwise it goes with the resource
         await self._end_tasks(range(vmid, vmid + 1))
         if self._ctx.service(GuestManager).running(vmid) is not None:
             await self._call("POST", f"{vm}/status/stop", {"skiplock": 1})

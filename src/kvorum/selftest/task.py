@@ -32,6 +32,7 @@ NODES_AT_ONCE = 4
 CLEAN_UP_S, LAST_SAVE_S = 180.0, 2.0
 _TRIED: tuple[Check, ...] = ("run", "snapshot", "backup", "replication", "migration")
 _LEFT_OUT: dict[Check, str] = {
+    "pause": "needs-outage",
     "fencing": "needs-drill",
     "failover": "needs-drill",
     "flushes": "needs-plug",
@@ -75,12 +76,13 @@ async def _test(session: Session, mode: Mode, node: str, vmids: range) -> None:
     session.log.line("Testing the network.")
     await _probe(session)
     await session.save()
+    place = Place("pause" if mode == "outage" else "fencing", node)
     if mode == "default":
         await _trials(session, iter(vmids))
     elif any(row.result != "passed" for row in session.rows if row.check in ("node", "ports", "qdevice")):
-        session.add(Place("fencing", node).row("too-risky"))
+        session.add(place.row("too-risky"))
     else:
-        with session.trying(Place("fencing", node)):
+        with session.trying(place):
             await Drill(session, mode, node, iter(vmids)).run()
     _complete(session, mode)
     session.planned = []

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from lab_cluster import NODES, form
+from lab_power import resets
 from lab_selftest import Site
 
 from kvorum.lab import Lab
@@ -66,7 +67,7 @@ def test_a_healthy_cluster_passes_and_a_node_without_kvm_is_named(site: Site) ->
     assert {row["node"]: row["code"] for row in rows.of("kvm")} == {
         node: "kvm" if node in has_kvm else "no-kvm" for node in site.nodes
     }
-    assert rows.untested() == {"fencing", "failover", "flushes", "store-flushes"}
+    assert rows.untested() == {"pause", "fencing", "failover", "flushes", "store-flushes"}
     assert [len(rows.of(check)) for check in ("snapshot", "backup", "replication", "migration")] == [
         6,
         6,
@@ -107,11 +108,43 @@ def test_an_unconnected_bridge_is_named(site: Site) -> None:
 
 def test_a_drill_measures_the_margin_and_loses_nothing(site: Site) -> None:
     rows = site.drill()
-    assert (rows.faults(), rows.untested()) == (set(), {"flushes", "store-flushes"})
+    assert (rows.faults(), rows.untested()) == (set(), {"pause", "flushes", "store-flushes"})
     assert [row["code"] for row in rows.of("fencing") + rows.of("failover")] == [
         "reset",
         *2 * ["failed-over"],
     ]
+
+
+def test_an_outage_pauses_the_test_vms_and_resets_no_node(site: Site) -> None:
+    before = resets(site.cluster)
+    rows = site.test("--outage", site.last, "--confirm", site.last)
+    codes = [row["code"] for row in rows.of("pause") + rows.of("fencing") + rows.of("failover")]
+    assert codes == ["went-on", "only-local", "was-paused", "failed-over"] and not rows.faults()
+    assert resets(site.cluster) == before and "selftest" not in site.shell("nft list tables")
+
+
+def test_an_outage_ends_although_both_daemons_are_killed(site: Site) -> None:
+    cluster, before = site.cluster, resets(site.cluster)
+    site.wait_for_ha()
+    options = ("--outage", site.last, "--confirm", site.last)
+    with cluster.following(site.nodes[0], "pvecm", "selftest", *options) as command:
+        command.until("loses its network")
+        cluster.until(site.last, "test -e /run/kvorum/ha-paused/whole", 60)
+        for node in (site.nodes[0], site.last):
+            cluster.run_ok(node, "systemctl", "kill", "--kill-whom=main", "-s", "KILL", "pvedaemon")
+    assert [row["code"] for row in site.rows().of("pause")] == ["interrupted"]
+    assert resets(cluster) == before and "selftest" not in site.shell("nft list tables")
+
+
+def test_a_node_that_is_reset_in_an_outage_is_named(site: Site) -> None:
+    site.wait_for_ha()
+    options = ("--outage", site.last, "--confirm", site.last)
+    with site.cluster.following(site.nodes[0], "pvecm", "selftest", *options) as command:
+        command.until("loses its network")
+        site.cluster.until(site.last, "nft list tables | grep -q selftest")
+        site.shell("systemctl kill --kill-whom=main -s STOP pve-ha-lrm")
+        command.end()
+    assert site.rows().faults() == {("pause", site.last, "was-reset")}
 
 
 def test_a_late_watchdog_is_named(site: Site) -> None:

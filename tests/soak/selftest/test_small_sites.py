@@ -27,4 +27,6 @@ def test_a_lone_node_grows_into_a_pair_that_passes_a_drill(make_lab: Callable[[P
     cluster.run_ok("n1", "touch", "/run/not-reset")
     rows = Site(cluster, ["n1", "n2"]).with_ha().drill()
     assert not rows.faults() and {"votes", "reset", "failed-over"} < {row["code"] for row in rows}
+    rows = Site(cluster, ["n1", "n2"]).test("--outage", "n2", "--confirm", "n2")
+    assert not rows.faults() and {"went-on", "was-paused", "failed-over"} < {row["code"] for row in rows}
     cluster.run_ok("n1", "ls", "/run/not-reset")

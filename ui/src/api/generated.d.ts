@@ -2127,7 +2127,7 @@ export interface Answers {
     data: {
       running: 0 | 1;
       rows: Array<{
-        check: "node" | "kvm" | "ports" | "packets" | "qdevice" | "bridge" | "run" | "snapshot" | "backup" | "replication" | "migration" | "fencing" | "failover" | "flushes" | "store-flushes" | "clean-up";
+        check: "node" | "kvm" | "ports" | "packets" | "qdevice" | "bridge" | "run" | "snapshot" | "backup" | "replication" | "migration" | "pause" | "fencing" | "failover" | "flushes" | "store-flushes" | "clean-up";
         node: string;
         subject: string;
         result: "passed" | "failed" | "not-tested";

@@ -6,7 +6,7 @@ import { call } from "./client";
 import { POLL_MS, startTask } from "./live";
 
 export type Report = Answer<"/kvorum/cluster/selftest">;
-export type FailureMode = "drill" | "pull-plug";
+export type FailureMode = "outage" | "drill" | "pull-plug";
 
 export const useReport = () =>
   useQuery({

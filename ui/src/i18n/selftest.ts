@@ -9,8 +9,10 @@ const en = {
   intro:
     "Throwaway VMs test the nodes and storages, and probes test the network. Your guests are not touched.",
   start: "Start the self-test",
-  modes: { drill: "Failover drill", "pull-plug": "Power cut test" },
+  modes: { outage: "Network outage test", drill: "Failover drill", "pull-plug": "Power cut test" },
   effects: {
+    outage:
+      "The node loses its networks for about 45 seconds, and must pause its test VMs. If that fails, its watchdog resets it without a shutdown.",
     drill: "The node's watchdog resets it without a shutdown, and HA starts the test VMs elsewhere.",
     "pull-plug": "This page tells you when to cut the node's power, and when to switch it on again.",
   },
@@ -40,6 +42,7 @@ const en = {
     backup: "Backup",
     replication: "Replication",
     migration: "Migration",
+    pause: "Pause",
     fencing: "Fencing",
     failover: "Failover",
     flushes: "Flushes",
@@ -51,8 +54,10 @@ const en = {
 const de: Shape<typeof en> = {
   intro: "Wegwerf-VMs prüfen Knoten und Storages, Testpakete das Netzwerk. Ihre Gäste bleiben unberührt.",
   start: "Selbsttest starten",
-  modes: { drill: "Failover-Übung", "pull-plug": "Stromausfall-Test" },
+  modes: { outage: "Netzwerkausfall-Test", drill: "Failover-Übung", "pull-plug": "Stromausfall-Test" },
   effects: {
+    outage:
+      "Der Knoten verliert für etwa 45 Sekunden seine Netzwerke und muss seine Test-VMs pausieren. Misslingt das, setzt ihn sein Watchdog ohne Herunterfahren zurück.",
     drill: "Der Watchdog setzt den Knoten ohne Herunterfahren zurück, und HA startet die Test-VMs woanders.",
     "pull-plug": "Diese Seite sagt Ihnen, wann Sie den Knoten vom Strom trennen und wieder einschalten.",
   },
@@ -85,6 +90,7 @@ const de: Shape<typeof en> = {
 /** The server's sentences that name a command for which the page has a button. */
 const EN_DETAILS: Record<string, string> = {
   "needs-drill": "needs a failover drill",
+  "needs-outage": "needs a network outage test",
   "needs-plug": "needs a power cut test",
 };
 
@@ -100,6 +106,9 @@ const DE_DETAILS: Record<string, string> = {
   replicated: "nach {nodes}",
   migrated: "live nach {nodes}, mit allen Daten",
   reset: "Reset nach {seconds} s, mit {margin} s Sicherheitsabstand ({watchdog})",
+  "went-on":
+    "nach {seconds} s pausiert, lief {after} s nach dem Ende des Ausfalls mit ihrem Arbeitsspeicher weiter",
+  "was-paused": "die VM war {margin} s vor ihrer Übernahme pausiert und wurde nach dem Ausfall beendet",
   "was-off": "der Knoten war {margin} s vor der Übernahme aus",
   "failed-over": "lief nach {seconds} s auf {nodes}, mit allen {count} bestätigten Schreibzugriffen",
   kept: "kein Verlust bei 1 Stromausfall, mit {count} bestätigten Schreibzugriffen",
@@ -121,6 +130,15 @@ const DE_DETAILS: Record<string, string> = {
   "network-mtu":
     "{bytes} Bytes kommen von {nodes} nicht an; senken Sie die MTU des Netzwerks oder erhöhen Sie die des Links",
   late: "der Watchdog kommt zu spät: Der Knoten lief noch {margin} s nach der Übernahme, ein Gast kann also doppelt laufen; führen Sie dort „ha-manager watchdog-test“ aus ({watchdog})",
+  "not-paused": "die VM war nicht bis zum Ende des Ausfalls pausiert; siehe dort „journalctl -u pve-ha-lrm“",
+  "not-resumed": "die VM lief {seconds} s nach dem Ausfall noch nicht weiter; prüfen Sie den HA-Status",
+  restarted: "die VM hat ihren Arbeitsspeicher verloren; siehe dort „journalctl -u pve-ha-lrm“",
+  "was-reset":
+    "der Knoten wurde zurückgesetzt, statt seine VMs zu pausieren; siehe dort „journalctl -b -1 -u pve-ha-lrm“",
+  "late-pause":
+    "die VM war nicht von ihrer Übernahme bis zum Ende des Ausfalls pausiert, ein Gast kann also doppelt laufen",
+  "not-ended": "die alte VM existiert {seconds} s nach dem Ausfall noch, obwohl HA sie verschoben hat",
+  "stays-away": "der Knoten hat {seconds} s nach dem Ausfall noch nicht geantwortet",
   "failover-lost":
     "lief nach {seconds} s auf {nodes}, verlor aber {lost} von {count} bestätigten Schreibzugriffen",
   "no-failover": "die VM lief nach {seconds} s auf keinem anderen Knoten; prüfen Sie den HA-Status",
@@ -143,6 +161,8 @@ const DE_DETAILS: Record<string, string> = {
   busy: "auf dem Knoten läuft eine andere Sicherung",
   skipped: "ein früherer Schritt ist fehlgeschlagen",
   "needs-drill": "braucht eine Failover-Übung",
+  "needs-outage": "braucht einen Netzwerkausfall-Test",
+  "only-local": "der Ausfall wird nur auf lokalen Storages geprüft",
   "needs-plug": "braucht einen Stromausfall-Test",
   "no-ha": "HA läuft nicht auf allen Knoten oder ist entschärft",
   "no-cut": "der Knoten lief nach dem Verstummen weiter, das war also kein Stromausfall",

@@ -52,7 +52,7 @@ export function SelfTestTab({ cluster }: { cluster: Cluster }) {
             onClick={() => void attempt(() => startSelfTest().then(follow))}
           />
           {cluster.nodes.length > 1 &&
-            (["drill", "pull-plug"] as const).map((each) => (
+            (["outage", "drill", "pull-plug"] as const).map((each) => (
               <Act key={each} name={s.modes[each]} refused={refused} onClick={() => setMode(each)} />
             ))}
           {report.rows.length > 0 && <Act name={s.save} onClick={() => void attempt(save)} />}

@@ -26,7 +26,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.records.config import jobs
 from kvorum.selftest import steps, task
 from kvorum.selftest.agent import Agent
-from kvorum.selftest.drill import find_obstacles
+from kvorum.selftest.drill import find_obstacles, outage_s
 from kvorum.selftest.report import Mode
 
 _PATH = "/kvorum/cluster/selftest"
@@ -40,6 +40,11 @@ class PlanParameters(Parameters):
         None,
         alias="pull-plug",
         description="Ask you to cut this node's power. Measure the failover, and what its disks have lost.",
+    )
+    outage: NodeName | None = Field(
+        None,
+        description="Cut this node off its networks for about 45 s. It must pause its HA guests instead of "
+        "being reset.",
     )
 
 
@@ -64,7 +69,7 @@ class SelfTestPlan(TypedDict):
 
 @method("GET", f"{_PATH}/plan", permission=RootOnly(), protected=True)
 async def plan(ctx: Context, p: PlanParameters) -> SelfTestPlan:
-    """Get the reasons against a drill or a power cut, and the VMs that would leave sync."""
+    """Get the reasons against a drill, a power cut or an outage, and the VMs that would leave sync."""
     mode, node = _chosen(ctx, p)
     if not node:
         return {"obstacles": [], "leaving_sync": [], "text": "The self-test works only on its own VMs."}
@@ -73,7 +78,12 @@ async def plan(ctx: Context, p: PlanParameters) -> SelfTestPlan:
     )
     vmids = sorted({job.vmid for job in synchronous if job.target == node})
     text = f"Node {node} will {'be reset' if mode == 'drill' else 'lose its power'} without a shutdown."
-    if devices := ", ".join(each.id for level in devices_of(ctx.store, node) for each in level):
+    if mode == "outage":
+        text = (
+            f"Node {node} will lose its networks for {outage_s(ctx.store, node)} s, except for SSH. "
+            "If it fails to pause its test VMs, its watchdog resets it without a shutdown."
+        )
+    elif devices := ", ".join(each.id for level in devices_of(ctx.store, node) for each in level):
         text += f" HA will also use its fence devices ({devices}); check that they switch no other machine."
     if vmids:
         text += f" {named(vmids, ())} will pause for some seconds, and leave sync until {node} is back."
@@ -85,11 +95,11 @@ async def plan(ctx: Context, p: PlanParameters) -> SelfTestPlan:
 )
 async def start(ctx: Context, p: StartParameters) -> Work:
     """Test the nodes, their network and their storages with throwaway VMs, and print one table.
-    Without 'drill' and 'pull-plug', the test disturbs nothing. The task fails if a check fails.
+    Without 'drill', 'pull-plug' and 'outage', the test disturbs nothing. The task fails if a check fails.
     """
     mode, node = _chosen(ctx, p)
     if p.confirm and not node:
-        raise ParameterError({"confirm": "needs 'drill' or 'pull-plug'"})
+        raise ParameterError({"confirm": "needs 'drill', 'pull-plug' or 'outage'"})
     ctx.service(GuestManager).gate.check_quorum()
     task.check_idle(ctx.store)
     planned = await plan(ctx, p)
@@ -116,10 +126,11 @@ async def take_step(ctx: Context, p: StepParameters) -> str:
 
 
 def _chosen(ctx: Context, p: PlanParameters) -> tuple[Mode, str]:
-    if p.drill and p.pull_plug:
-        raise ParameterError({"pull-plug": "can't be combined with 'drill'; run one after the other"})
-    if not (node := p.drill or p.pull_plug):
+    options: dict[Mode, str | None] = {"drill": p.drill, "pull-plug": p.pull_plug, "outage": p.outage}
+    if not (given := [(mode, node) for mode, node in options.items() if node]):
         return "default", ""
-    mode: Mode = "drill" if p.drill else "pull-plug"
+    mode, node = given[0]
+    if len(given) > 1:
+        raise ParameterError({given[1][0]: f"can't be combined with '{mode}'; run one after the other"})
     check_node(node, ctx.store.membership.nodes or (ctx.store.node,), mode)
     return mode, node
