@@ -104,11 +104,11 @@ from kvorum.operations.disk_move.reconcile import DiskReconciler
 from kvorum.operations.leftovers import Leftovers
 from kvorum.operations.migration.copies import Copies
 from kvorum.operations.migration.recovery import stopped_finisher
-from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.migration.session import IncomingClaims
 from kvorum.operations.migration.target import Arrivals, Incoming
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.point_in_time.operations import TrackedOperations
+from kvorum.operations.restarts import Restarts
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.snapshots.undo import Expiry
 from kvorum.operations.vm.change import Changes

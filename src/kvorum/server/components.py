@@ -33,9 +33,9 @@ from kvorum.node.updates.service import Updates
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
 from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.point_in_time import PointsInTime
 from kvorum.operations.point_in_time.operations import possible_drives
+from kvorum.operations.restarts import Restarts
 from kvorum.operations.vm.importing.partial import PartialCopies
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.server.activation import Base, Component, Components, Part, together

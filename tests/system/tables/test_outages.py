@@ -9,14 +9,17 @@ import asyncio
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
+from unittest.mock import AsyncMock
 
 import pytest
 from driven_clock import elapse
 from outages import Network, network_fixture  # noqa: F401
 from three_nodes import NAMES, ThreeNodes, until
 
+from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import MIN_PAUSE_S, Recovery, Urgency
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.snapshots.snapshots import Snapshots
 
 VM = "/nodes/n1/qemu/100"
 PROMPT_S = 30.0
@@ -137,13 +140,32 @@ async def test_an_outage_leaves_nothing_behind(
         await cluster.run("POST", case.path, case.parameters)
 
 
-@pytest.mark.xfail(strict=True, reason="the finisher completes a rollback, but does not start the guest")
-async def test_a_rollback_with_a_start_ends_with_a_running_guest(network: Network) -> None:
+@pytest.mark.parametrize("start", [False, True], ids=["off", "start"])
+@pytest.mark.parametrize("restarts", [False, True], ids=["outage", "and restart"])
+async def test_an_interrupted_rollback_starts_the_guest_if_that_was_asked_for(
+    network: Network, start: bool, restarts: bool
+) -> None:
     cluster = network.cluster
     await cluster.create(100, scsi0="local:0.01,format=qcow2", start=1)
     await cluster.run("POST", f"{VM}/snapshot", {"snapname": "old"})
     network.at("write 2", lambda: network.cut(*NAMES))
-    await cluster.wait(await cluster.call("POST", f"{VM}/snapshot/old/rollback", {"start": 1}))
+    await cluster.wait(await cluster.call("POST", f"{VM}/snapshot/old/rollback", {"start": start}))
+    if restarts:
+        await cluster["n1"].restart_daemon()
     network.heal()
-    await until(lambda: not (cluster.config(100).lock or cluster["n1"].service(GuestManager).gate.busy(100)))
-    assert cluster.runs_on(100) == "n1"
+    deadline = time.monotonic() + PROMPT_S
+    while (pending := await cluster["n1"].service(Recovery).pending()) or cluster.config(100).lock:
+        assert time.monotonic() < deadline, pending
+        await asyncio.sleep(0.1)
+    assert cluster.runs_on(100) == "n1" * start
+
+
+async def test_a_rollback_that_has_not_begun_starts_no_guest(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = network.cluster
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await cluster.run("POST", f"{VM}/snapshot", {"snapname": "old"})
+    monkeypatch.setattr(Snapshots, "roll_back", AsyncMock(side_effect=GuestError("refused")))
+    task = await cluster.wait(await cluster.call("POST", f"{VM}/snapshot/old/rollback", {"start": 1}))
+    assert not (task.succeeded or await cluster["n1"].service(Recovery).pending() or cluster.runs_on(100))

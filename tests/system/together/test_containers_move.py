@@ -21,8 +21,8 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Origin
 from kvorum.guests.registry import Registry
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.point_in_time import PointDisk, PointsInTime
+from kvorum.operations.restarts import Restarts
 from kvorum.replication.copies.migration import ReplicaCopies
 
 # ruff: noqa: F811

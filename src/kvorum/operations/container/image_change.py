@@ -42,7 +42,7 @@ from kvorum.operations.container.creation import check_added
 from kvorum.operations.container.new_volumes import NewVolumes
 from kvorum.operations.container.pulling import locate
 from kvorum.operations.container.upkeep import Upkeep
-from kvorum.operations.migration.restarts import Restarts
+from kvorum.operations.restarts import Restarts
 from kvorum.operations.rights import Request, check_rights
 from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation

@@ -19,8 +19,8 @@ from kvorum.guests.registry import Registry
 from kvorum.interface import Context, NodeOnly, Where, method
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.migration.request import Change, Request
-from kvorum.operations.migration.restarts import start_here
 from kvorum.operations.parameters import GuestPath
+from kvorum.operations.restarts import start_here
 
 if TYPE_CHECKING:
     from kvorum.operations.migration.target import Incoming

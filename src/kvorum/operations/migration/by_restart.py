@@ -14,8 +14,8 @@ from functools import partial
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.operations.migration.options import MigrationOptions
-from kvorum.operations.migration.restarts import Restarts
 from kvorum.operations.migration.source import Migration, Services
+from kvorum.operations.restarts import Restarts
 from kvorum.operations.volumes.settling import run_to_completion
 
 

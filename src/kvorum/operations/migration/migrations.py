@@ -12,13 +12,14 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.task_lines import detail
 from kvorum.guests.gate import Origin
 from kvorum.interface import TaskLog, Work
-from kvorum.operations.migration.options import SHUTDOWN_S, MigrationOptions
+from kvorum.operations.migration.options import MigrationOptions
 from kvorum.operations.migration.transport import transport
 from kvorum.operations.rate import copied_storages, limit_kib_s
+from kvorum.operations.restarts import SHUTDOWN_S
 
 if TYPE_CHECKING:
-    from kvorum.operations.migration.restarts import Restarts
     from kvorum.operations.migration.source import Services
+    from kvorum.operations.restarts import Restarts
 
 
 @dataclass(frozen=True, slots=True)

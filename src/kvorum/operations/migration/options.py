@@ -7,8 +7,7 @@ from dataclasses import dataclass
 
 from kvorum.guests.fit import target_storage
 from kvorum.guests.gate import Kind, Operation, Origin
-
-SHUTDOWN_S = 180
+from kvorum.operations.restarts import SHUTDOWN_S
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from kvorum.keep import rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.restarts import Restarts
 from kvorum.operations.rights import Request, check_rights, rolled_back_filter
 from kvorum.operations.snapshots import undo
 from kvorum.operations.snapshots.disks import contents_of
@@ -99,11 +100,12 @@ async def roll_back(ctx: Context, vmid: int, name: str, *, start: bool, extras: 
     permit = rules.named([*contents_of(disks), *(Thing.of_state(vmid, each) for each in extras.deleting)])
 
     async def run(log: TaskLog) -> None:
-        # A plain rollback is one operation, so nothing can come between its steps.
-        with contextlib.nullcontext() if extras is _PLAIN else manager.gate.going_back_to(vmid, name):
-            await go_back(log)
-        if start and not snapshot.resumes_guest:
-            await power.start(manager, vmid, who, log)
+        async with ctx.service(Restarts).if_interrupted(vmid, log) if start else contextlib.nullcontext():
+            # A plain rollback is one operation, so nothing can come between its steps.
+            with contextlib.nullcontext() if extras is _PLAIN else manager.gate.going_back_to(vmid, name):
+                await go_back(log)
+            if start and not snapshot.resumes_guest:
+                await power.start(manager, vmid, who, log)
 
     async def go_back(log: TaskLog) -> None:
         present = manager.registry.config(vmid)

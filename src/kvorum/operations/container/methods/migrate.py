@@ -12,8 +12,8 @@ from kvorum.guests.registry import Registry
 from kvorum.interface import Boolean, Command, Context, NodeName, Privilege, Where, Work, method
 from kvorum.operations.migration import requests
 from kvorum.operations.migration.migrations import MigrationRequest
-from kvorum.operations.migration.options import SHUTDOWN_S
 from kvorum.operations.parameters import ContainerPath, refused, storage_map
+from kvorum.operations.restarts import SHUTDOWN_S
 
 _PATH = "/nodes/{node}/lxc/{vmid}/migrate"
 _MIGRATE = Privilege("/vms/{vmid}", "VM.Migrate")
