@@ -117,10 +117,12 @@ has succeeded.
 """,
     ),
     "ha-outage": (
-        "After an outage of {{duration seconds}}, {{#if (gt count 1)}}{{count}} guests run"
+        "After {{#if (gt pauses 1)}}{{pauses}} outages{{else}}an outage of {{duration seconds}}{{/if}}, "
+        "{{#if (gt count 1)}}{{count}} guests run"
         "{{else}}{{#each resumed}}{{guest}}{{/each}} runs{{/if}} again",
         """\
-HA paused guests, because their nodes had no majority for {{duration seconds}}, from {{timestamp time}} on.
+HA paused guests, because their nodes had no majority for {{duration seconds}}\
+{{#if (gt pauses 1)}} in {{pauses}} outages{{/if}}, from {{timestamp time}} on.
 
 These guests have resumed, and have kept their memory:
 {{#each resumed}}
@@ -292,7 +294,7 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
     "replica-boot-test": ("job", "job-id", "vmid", "node", "error"),
     "fencing": ("node", "failed-node"),
     "ha-recovered": ("failed-node", "count", "guests"),
-    "ha-outage": ("time", "seconds", "count", "resumed", "left-out", "moved", "missing"),
+    "ha-outage": ("time", "seconds", "pauses", "count", "resumed", "left-out", "moved", "missing"),
     "node-lost": ("node", "online", "nodes"),
     "quorum-lost": ("node", "missing", "reason"),
     "quorum-back": ("node", "missing"),

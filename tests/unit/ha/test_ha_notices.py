@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+from functools import partial
+from unittest.mock import AsyncMock
 
 import msgspec
+import pytest
 from memory_store import MemoryStore
 
 from kvorum.ha.status import notices
@@ -12,7 +16,7 @@ from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.replication.records import primary
 from kvorum.replication.records.record import Failover, Record
-from kvorum.store import MakeDirectory
+from kvorum.store import MakeDirectory, Member, Membership
 
 
 async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
@@ -48,13 +52,36 @@ async def test_fenced_nodes_and_failed_guests_are_reported_once() -> None:
     assert len(events) == 2, "a record that can't be read changes nothing"
 
 
+@pytest.mark.parametrize(
+    ("looks", "is_lost"),
+    [("fence online " * 9, False), ("fence " * 9, True), ("fence unknown", True), ("fence taken", True)],
+    ids=["flaps", "waits", "fenced", "back after a takeover"],
+)
+async def test_a_node_is_not_lost_if_it_returns_before_its_fencing_has_any_effect(
+    looks: str, is_lost: bool
+) -> None:
+    store, notify = MemoryStore("n1"), AsyncMock()
+    conditions = Conditions(store, notify, partial(next, itertools.count(0, notices.FLAP_S / 4)))
+    notices.register(conditions, store)
+    for look in looks.split():
+        is_online = look in ("online", "taken")
+        store.set_membership(
+            Membership("lab", (Member("n1", 1, "", True), Member("n3", 3, "", is_online)), True, 1)
+        )
+        guest = {"state": "stopped", "node": "n1", "recovered_from": "n3" * (look == "taken")}
+        status = {"node_status": {"n3": "online" if is_online else look}, "service_status": {"vm:100": guest}}
+        await store.write("ha/manager_status", json.dumps(status))
+        await conditions.check("fencing")
+    assert notify.await_count == is_lost
+
+
 async def test_each_node_gets_its_own_event() -> None:
     store, events = MemoryStore("n1"), list[Event]()
 
     async def notify(event: Event) -> None:
         events.append(event)
 
-    conditions = Conditions(store, notify)
+    conditions = Conditions(store, notify, partial(next, itertools.count(0, notices.FLAP_S)))
     notices.register(conditions, store)
     homes = {"vm:100": "n2", "vm:101": "n3", "vm:102": "n2", "ct:103": "n4"}
     status = {
@@ -63,7 +90,7 @@ async def test_each_node_gets_its_own_event() -> None:
     }
     await store.transact([MakeDirectory("ha")])
     await store.write("ha/manager_status", json.dumps(status))
-    for name in ("fencing", "ha-error"):
+    for name in ("fencing", "fencing", "ha-error"):
         await conditions.check(name)
     [container] = [event for event in events if event.fields["hostname"] == "n4"]
     events.remove(container)

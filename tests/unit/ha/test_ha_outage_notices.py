@@ -116,6 +116,32 @@ async def test_a_node_that_has_lost_all_its_guests_adds_no_message_to_those_of_i
     assert await cluster.wait(GATHER_S) == []
 
 
+async def test_a_flapping_link_gives_one_message_with_all_its_pauses(cluster: Cluster) -> None:
+    for flap in range(3):
+        cluster.ends("n2", 10 + flap, at=AT + 20 * flap)
+        assert await cluster.wait(CALM_S / 2) == []
+        cluster.online.remove("n2")
+        assert await cluster.wait(CALM_S) == []
+    cluster.online.add("n2")
+    [event] = await cluster.wait(CALM_S)
+    assert [event.data[key] for key in ("time", "seconds", "pauses", "count")] == [AT, 33, 3, 1]
+    assert "in 3 outages" in text(event) and await cluster.wait(GATHER_S) == []
+
+
+async def test_a_guest_that_was_resumed_and_then_taken_over_has_not_kept_its_memory(cluster: Cluster) -> None:
+    cluster.ends("n2", 10)
+    assert await cluster.wait(CALM_S / 2) == []
+    cluster.ends("n2", 30, at=AT + 20, is_taken=True)
+    assert await cluster.wait(GATHER_S) == []
+
+
+async def test_the_self_tests_outage_is_not_told(cluster: Cluster) -> None:
+    await cluster.store.write("selftest/999990000-999990001.json", "{}")
+    await cluster.store.write("nodes/n2/qemu-server/999990000.conf", "")
+    cluster.reports["n2"] = PauseReport(outage=Outage(AT, AT + 45, ("vm:999990000",)))
+    assert await cluster.wait(GATHER_S) == []
+
+
 async def test_only_a_present_or_recent_pause_explains_other_notifications(cluster: Cluster) -> None:
     assert cluster.conditions.tells_outage() is False
     await cluster.store.write("ha/manager_status", "{}")

@@ -16,6 +16,8 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.replication.records import failover
 from kvorum.store import File, Store, absences
 
+FLAP_S = 10.0
+"""How long the message about a fencing waits for its effect. A node that returns first has lost nothing."""
 GATHER_S = 60.0
 """How long the message about a node's guests waits for the next of them to start, or to fail."""
 BLIND_S = 120.0
@@ -27,6 +29,7 @@ _COMING = frozenset({State.STARTED, State.REQUEST_START, State.REQUEST_START_BAL
 def register(conditions: Conditions, store: Store) -> None:
     """Register the conditions ``fencing``, ``ha-recovered`` and ``ha-error``."""
     parsed, recoveries, errors = Memo(_parse), _Recoveries(store), _Errors(store)
+    fencings = _Fencings(store)
 
     async def fenced(reported: Collection[str], now: float) -> Collection[str]:
         if (status := parsed.of(store.read(FILE))) is None:
@@ -36,8 +39,7 @@ def register(conditions: Conditions, store: Store) -> None:
             *reported,
             *(each.recovered_from for each in status.resources.values() if each.state in _COMING),
         }
-        fencing = {node for node, state in status.nodes.items() if state == NodeState.FENCE}
-        return fencing | (earlier & outages.absent(store))
+        return fencings.look(status, reported, now) | (earlier & outages.absent(store))
 
     def planned(node: str) -> str:
         is_planned = store.read(shutdown_record_path(node)) is not None or node in absences.planned(store)
@@ -53,7 +55,15 @@ def register(conditions: Conditions, store: Store) -> None:
         return errors.look(status, reported, now)
 
     add = partial(conditions.add, on=[store.on_files(FILE)])
-    add("fencing", fenced, _fencing_event, node_of=lambda node: node, follows=planned, every_s=None)
+    add(
+        "fencing",
+        fenced,
+        _fencing_event,
+        node_of=lambda node: node,
+        follows=planned,
+        every_s=FLAP_S,
+        while_=lambda: fencings.waiting,
+    )
     add(
         "ha-recovered",
         recovered,
@@ -62,6 +72,29 @@ def register(conditions: Conditions, store: Store) -> None:
         while_=lambda: store.read(FILE),
     )
     add("ha-error", failed, errors.event, errors.node_of, while_=lambda: errors.waiting)
+
+
+class _Fencings:
+    """Tells a node that is lost from one whose link flaps."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.waiting: dict[str, float] = {}
+        """When this node first saw each fencing that is not reported yet."""
+
+    def look(self, record: ManagerStatus, reported: Collection[str], now: float) -> set[str]:
+        """Returns the nodes whose fencing has had an effect, or has lasted."""
+        statuses = record.resources.values()
+        fencing = {node for node, state in record.nodes.items() if state == NodeState.FENCE}
+        # After a longer wait, another node has been the one that reports.
+        recent = {node: time for node, time in self.waiting.items() if abs(now - time) < 3 * FLAP_S}
+        since = dict.fromkeys(fencing, now) | recent
+        lost = {*reported, *(node for node in fencing if abs(now - since[node]) >= FLAP_S)} & fencing
+        lost |= {each.node for each in statuses if each.state is State.RECOVERY} & since.keys()
+        lost |= {each.recovered_from for each in statuses} & since.keys()
+        lost |= (since.keys() - fencing) & outages.absent(self._store)  # the fencing is complete
+        self.waiting = {node: since[node] for node in fencing - lost}
+        return lost
 
 
 class _Errors:

@@ -1,7 +1,7 @@
 """Sends one notification for the whole cluster after HA has paused guests, and has resumed them.
 
 Each node reports its own latest pause. The nodes return at different times, so the message waits for all of
-them, or until the late ones have lost their guests.
+them, or until the late ones have lost their guests. The pauses of a flapping link are added up.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 
 from kvorum.core.reconciler import TICK_S
 from kvorum.guests.registry import owners
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.ha.fencing.pause import GRACE_S
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import vmid_of
@@ -74,7 +75,9 @@ class _EndedPauses:
             for node, report in reports.items()
             if report.pause is not None and (outage := report.pause.outage) is not None
         }
-        self._new = {key: outage for key, outage in latest.items() if key not in reported}
+        # Another node may have been the one that reports in between.
+        untold = {key: outage for key, outage in self._new.items() if not _is_covered(key, reported)}
+        self._new = untold | {key: outage for key, outage in latest.items() if key not in reported}
         is_calm = not (self._missing() or any(report.paused for report in reports.values()))
         if not self._is_due(now, is_calm=is_calm):
             return set(reported)
@@ -99,15 +102,22 @@ class _EndedPauses:
         The notifications ``fencing``, ``ha-recovered`` and ``node-back`` have told that already.
         """
         ended, self._since, self._calm_since = [self._new[key] for key in keys], None, None
-        resumed = self._rows({sid for outage in ended for sid in outage.resumed})
-        moved = self._rows({sid for outage in ended for sid in outage.taken})
+        taken = {sid for outage in ended for sid in outage.taken}
+        resumed, moved = (
+            self._rows({sid for outage in ended for sid in outage.resumed} - taken),
+            self._rows(taken),
+        )
         if not resumed:
             return None
         # The nodes' clocks may differ, so each length comes from one node.
-        longest = max((each for each in ended if each.resumed), key=lambda each: each.ended_at - each.lost_at)
+        by_node: dict[str, list[Outage]] = {}
+        for key in (key for key in keys if self._new[key].resumed):
+            by_node.setdefault(_node_of(key), []).append(self._new[key])
+        longest = max(by_node.values(), key=_seconds)
         data = {
-            "time": longest.lost_at,
-            "seconds": max(0, longest.ended_at - longest.lost_at),
+            "time": min(each.lost_at for each in longest),
+            "seconds": _seconds(longest),
+            "pauses": len(longest),
             "count": len(resumed),
             "resumed": resumed[:MAX_LINES],
             "left-out": len(resumed[MAX_LINES:]),
@@ -121,12 +131,21 @@ class _EndedPauses:
         return [
             {"vmid": vmid_of(sid), "guest": named(self._store, node, sid), "node": node}
             for sid in sorted(sids, key=vmid_of)
-            if (node := nodes.get(vmid_of(sid)))
+            if (node := nodes.get(vmid_of(sid))) and not is_selftest(self._store, sid)
         ]
 
 
 def _node_of(key: str) -> str:
     return key.partition(" ")[0]
+
+
+def _is_covered(key: str, reported: Collection[str]) -> bool:
+    """Returns whether this pause or a later one of its node is reported. The times have ten digits."""
+    return any(_node_of(each) == _node_of(key) and each >= key for each in reported)
+
+
+def _seconds(pauses: Sequence[Outage]) -> int:
+    return sum(max(0, each.ended_at - each.lost_at) for each in pauses)
 
 
 def _earliest(since: float | None, now: float) -> float:
