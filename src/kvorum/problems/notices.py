@@ -34,6 +34,7 @@ OWN_TYPE: Mapping[str, str] = {
     "corosync-unreachable": "node-lost",
     "guest-crashed": "guest-crashed",
     "ha-error": "ha-error",
+    "ha-paused": "ha-outage",
     "node-offline": "node-lost",
     "node-returning": "node-back",
     "read-only": "quorum-lost",

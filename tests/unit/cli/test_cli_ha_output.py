@@ -70,6 +70,12 @@ def test_warnings_of_an_added_resource_are_printed_apart_from_the_output() -> No
     assert result_warnings(entry, None) == []
 
 
+@pytest.mark.parametrize(("program", "label"), [("qm", "VM 100"), ("pct", "CT 100")])
+def test_a_lists_line_about_a_pause_names_its_guest(program: str, label: str) -> None:
+    rows = [{"vmid": 100, "kvorum-trouble": "paused by HA", "kvorum-ha-paused": 1}]
+    assert result_warnings(Table.load().entry(program, "list"), rows) == [f"{label} is paused by HA"]
+
+
 def test_a_rule_without_effect_is_reported_apart_from_the_output() -> None:
     entry = Table.load().entry("ha-manager", "rules config")
     rows = [{"rule": "apart", "type": "resource-affinity", "kvorum-trouble": "Two nodes are too few."}]

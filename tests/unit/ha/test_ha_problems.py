@@ -9,15 +9,18 @@ import msgspec
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.core.paths import Paths
 from kvorum.core.problems import Object, Severity
 from kvorum.ha.daemons import fence_agents, late_resets, lease_losses
 from kvorum.ha.daemons.cluster import Cluster
+from kvorum.ha.daemons.freezer import Onset, Pausable, Paused
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.model import Mode
 from kvorum.ha.settings.config import FENCING, RESOURCES
 from kvorum.ha.status import problems
 from kvorum.ha.status.problems import fence_problems, reset_problems, watchdog_problems
 from kvorum.ha.status.reports import LRM, LateReset, LrmReport, PauseReport, WatchdogReport, encode
+from kvorum.problems.notices import OWN_TYPE
 from kvorum.store import Member, Membership
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'
@@ -75,7 +78,32 @@ async def test_a_node_that_would_be_reset_has_a_notice_with_the_reason(
     store = MemoryStore("n1", Membership("lab", members, True, 1))
     await store.publish(LRM, encode(LrmReport(state, Mode.ACTIVE, 0, pause=PauseReport(obstacle))), 60)
     found = [(each.code, each.severity, each.values) for each in await problems.pause_problems(store)]
-    assert found == is_listed * [("ha-cannot-pause", Severity.NOTICE, {"node": "n1", "reason": "A NAS."})]
+    values = {"node": "n1", "reason": "A NAS.", "cause": ""}
+    assert found == is_listed * [("ha-cannot-pause", Severity.NOTICE, values)]
+
+
+@pytest.mark.parametrize("links", [1, 2])
+async def test_only_a_node_with_one_link_is_advised_to_add_another(
+    monkeypatch: pytest.MonkeyPatch, links: int
+) -> None:
+    use_links(monkeypatch, links)
+    members = tuple(Member(f"n{id}", id, "", True) for id in (1, 2))
+    store = MemoryStore("n1", Membership("lab", members, True, 1))
+    await store.publish(LRM, encode(LrmReport("active", Mode.ACTIVE, 0, pause=PauseReport("A NAS."))), 60)
+    (problem,) = await problems.pause_problems(store)
+    assert problem.remedy.startswith("A NAS. ") and ("second link" in problem.remedy) == (links == 1)
+
+
+async def test_the_paused_guests_of_a_node_are_one_problem_without_a_notification(tmp_path: Path) -> None:
+    store, paths = MemoryStore("n1"), Paths.under(tmp_path)
+    assert await problems.paused_guests(store, paths) == []
+    paths.ha_pauses.mkdir(parents=True)
+    for sid in ("ct:200", "vm:100", "vm:101"):
+        paused = Paused(Pausable(sid, ""), Onset(1, 2, 3), is_killed=sid == "vm:101")
+        paths.ha_pause(paused.guest.vmid).write_bytes(msgspec.json.encode(paused))
+    (problem,) = await problems.paused_guests(store, paths)
+    assert problem.message.startswith("HA has paused VM 100, CT 200 on node n1 since ")
+    assert OWN_TYPE[problem.code] == "ha-outage"
 
 
 async def reset_node(folder: Path, links: int, options: str, timing: str, age_s: float = 0.0) -> MemoryStore:

@@ -200,7 +200,11 @@ export const deProblems: Shape<typeof enProblems> = {
     "heartbeat-port-closed":
       "Manche Heartbeats von HA kommen nur über Corosync an, nicht über den UDP-Port 5414. Ein Failover dauert länger, und ein Ausfall von Corosync kann Gäste pausieren oder Knoten zurücksetzen.|Lassen Sie den UDP-Port 5414 und IP-Fragmente zwischen allen Knoten zu.",
     "ha-cannot-pause":
+      "Knoten {node} kann seine HA-Gäste nicht pausieren. Verliert er die Mehrheit, wird er mit allen Gästen zurückgesetzt.|Beheben Sie die Ursache, oder sorgen Sie dafür, dass nicht alle Links über denselben Switch laufen.",
+    "ha-cannot-pause/link":
       "Knoten {node} kann seine HA-Gäste nicht pausieren. Verliert er die Mehrheit, wird er mit allen Gästen zurückgesetzt.|Beheben Sie die Ursache, oder geben Sie den Knoten einen zweiten Link, damit ein Switch neu starten darf.",
+    "ha-paused":
+      "HA hat auf Knoten {node} seit {time} Gäste pausiert ({guests}), weil der Knoten keine Mehrheit hat.|Prüfen Sie das Netzwerk und die anderen Knoten. Die Pause endet, sobald die Mehrheit zurück ist. Sind diese Knoten dauerhaft verloren, führen Sie auf {node} „pvecm adopt“ aus.",
     "reset-by-watchdog":
       "Der Watchdog von HA hat {node} zurückgesetzt ({time}), weil der Knoten den Kontakt zu den anderen verloren hatte und seine HA-Gäste nicht pausieren konnte.|Prüfen Sie, ob ein Switch oder Router neu gestartet ist. Solange der Knoten nicht pausieren kann, führen Sie vor geplanten Arbeiten am Netz „ha-manager crm-command disarm-ha freeze“ aus.",
     "reset-by-watchdog/link":

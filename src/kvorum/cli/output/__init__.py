@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from importlib import import_module
 
 from kvorum.cli.arguments import Presentation
@@ -144,8 +144,16 @@ def result_warnings(entry: Entry, answer: object) -> list[str]:
             for rule, text in troubles
         ]
     if entry.program != "qm" or entry.name in ("list", "status"):
-        return [str(row["kvorum-trouble"]) for row in with_problems]
+        return [_trouble(entry, row) for row in with_problems]
     return []
+
+
+def _trouble(entry: Entry, row: Mapping[str, object]) -> str:
+    """The text about HA's pause is a guest's status, and does not name the guest."""
+    if not (row.get("kvorum-ha-paused") and "vmid" in row):
+        return str(row["kvorum-trouble"])
+    is_container = entry.program == "pct" or row.get("type") == "lxc"
+    return f"{'CT' if is_container else 'VM'} {row['vmid']} is {row['kvorum-trouble']}"
 
 
 def render(entry: Entry, answer: object, presentation: Presentation) -> str:

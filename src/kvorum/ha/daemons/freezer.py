@@ -73,6 +73,12 @@ def read_paused(paths: Paths, vmid: int) -> Paused | None:
     return lenient.from_json_file(paths.ha_pause(vmid), Paused)
 
 
+def read_all_paused(paths: Paths) -> list[Paused]:
+    """Returns the pauses of this node's guests."""
+    files = (lenient.from_json_file(file, Paused) for file in paths.ha_pauses.glob("*[0-9]"))
+    return [each for each in files if each is not None]
+
+
 def is_node_paused(paths: Paths) -> bool:
     """Returns whether all HA guests are paused. pve-ha-lrm then relies on it that no further one executes."""
     return (paths.ha_pauses / _WHOLE).exists()
@@ -87,8 +93,7 @@ class Freezer:
     def __init__(self, paths: Paths, muting: Muting) -> None:
         self._paths = paths
         self.muting = muting
-        files = (lenient.from_json_file(file, Paused) for file in paths.ha_pauses.glob("*[0-9]"))
-        self.paused = {each.guest.vmid: each for each in files if each is not None}
+        self.paused = {each.guest.vmid: each for each in read_all_paused(paths)}
         self.is_whole = is_node_paused(paths)
         """Whether ``paused`` has all HA guests of this node, and the mute has come in time."""
 

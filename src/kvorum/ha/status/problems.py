@@ -9,9 +9,12 @@ from pathlib import Path
 
 from kvorum.cluster.votes import taken_from_ha
 from kvorum.core.errors import KvorumError
+from kvorum.core.paths import Paths
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, Trait, View
+from kvorum.guests.selftest_ids import is_selftest
 from kvorum.ha.daemons import fence_agents, late_resets
 from kvorum.ha.daemons.cluster import chosen_timing, read_cluster
+from kvorum.ha.daemons.freezer import Paused, read_all_paused
 from kvorum.ha.daemons.lease_losses import last_reset
 from kvorum.ha.fencing.fence_devices import FenceDevice, is_secret
 from kvorum.ha.fencing.timing import Timing
@@ -158,10 +161,25 @@ HEARTBEAT_PORT_CLOSED = ProblemType(
 HA_CANNOT_PAUSE = ProblemType(
     "ha-cannot-pause",
     Severity.NOTICE,
-    values="node reason",
+    values="node reason cause",
     message="Node {node} can't pause its HA guests, so it is reset with all its guests if it loses its "
     "majority.",
-    remedy="{reason} Mend that, or give the nodes a second link, so that a switch can restart.",
+    remedy="{reason} Mend that, or make sure that no single switch carries all links.",
+    view=View(datacenter="ha"),
+    cases={
+        "link": Case(
+            remedy="{reason} Mend that, or give the nodes a second link, so that a switch can restart."
+        )
+    },
+    manual="fencing.md",
+)
+HA_PAUSED = ProblemType(
+    "ha-paused",
+    Severity.ERROR,
+    values="node guests time",
+    message="HA has paused {guests} on node {node} since {time}, because the node has no majority.",
+    remedy="Check the network and the other nodes. The pause ends when the majority is back. If those nodes "
+    "are lost for good, run 'pvecm adopt' on {node}.",
     view=View(datacenter="ha"),
     manual="fencing.md",
 )
@@ -319,7 +337,21 @@ async def pause_problems(store: Store) -> list[Problem]:
         return []
     if len(store.membership.nodes) < 2:  # a single node is always its own majority
         return []
-    return [HA_CANNOT_PAUSE.at(Object.node(node), node=node, reason=report.pause_obstacle)]
+    cause = "link" if len(read_cluster(store).links.get(node, ())) == 1 else ""
+    return [HA_CANNOT_PAUSE.at(Object.node(node), node=node, reason=report.pause_obstacle, cause=cause)]
+
+
+async def paused_guests(store: Store, paths: Paths) -> list[Problem]:
+    """Returns the problem that HA has paused guests of this node."""
+    if not (paused := [each for each in read_all_paused(paths) if _waits(store, each)]):
+        return []
+    guests = ", ".join(map(label_of, sorted((each.guest.sid for each in paused), key=vmid_of)))
+    since = time.strftime("%H:%M:%S", time.localtime(min(each.onset.paused_at for each in paused)))
+    return [HA_PAUSED.at(Object.node(store.node), node=store.node, guests=guests, time=since)]
+
+
+def _waits(store: Store, paused: Paused) -> bool:
+    return not (paused.is_killed or is_selftest(store, paused.guest.vmid))
 
 
 async def reset_problems(store: Store, state_dir: Path) -> list[Problem]:
