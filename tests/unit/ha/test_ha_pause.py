@@ -24,6 +24,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import guest_pause, taken, wire
+from kvorum.ha.daemons import leaving as exits
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.freezer import Freezer, Pausable
@@ -323,6 +324,42 @@ async def test_a_shutdown_kills_a_guest_that_still_waits_for_its_fate(node: Node
     await until(lambda: not node.lrm._pausing.is_whole)
     async with cancelled_at_the_end(node.lrm.leave()):
         await until(lambda: node.reads("cgroup.kill") == "1")
+
+
+def queue_jobs(monkeypatch: Patch, *jobs: str) -> AsyncMock:
+    listed = AsyncMock(return_value="\n".join(f"7 {job}" for job in jobs).encode())
+    monkeypatch.setattr(exits, "_list_jobs", listed)
+    return listed
+
+
+async def test_a_paused_lrm_that_is_restarted_waits_for_nothing(node: Node, monkeypatch: Patch) -> None:
+    queue_jobs(monkeypatch, "pve-ha-lrm.service restart running")
+    await node.pauses()
+    await until(lambda: node.lrm._pausing.is_whole)
+    monkeypatch.setattr(node.lrm, "_wait_until", waits := AsyncMock())
+    await node.lrm.leave()
+    assert not waits.called and "close" not in node.world.device.received and not node.reads("cgroup.kill")
+
+
+@pytest.mark.parametrize(
+    "jobs",
+    [
+        ["pve-ha-lrm.service stop running"],
+        ["pve-ha-lrm.service restart running", "pvedaemon.service start running"],
+    ],
+)
+async def test_a_paused_lrm_that_would_stay_away_outlasts_the_pause(
+    node: Node, monkeypatch: Patch, jobs: list[str]
+) -> None:
+    listed = queue_jobs(monkeypatch, *jobs)
+    await node.pauses()
+    await until(lambda: node.lrm._pausing.is_whole)
+    async with cancelled_at_the_end(node.lrm.leave()):
+        await until(lambda: listed.call_count > 6)
+        await node.is_fed()
+        assert node.lrm._leaving is None
+        node.connect(True)
+        await until(lambda: node.reads("cgroup.freeze") == "0" and node.lrm._leaving is Leaving.RESTART)
 
 
 async def test_a_stop_kills_a_paused_guest_at_once(node: Node) -> None:

@@ -15,6 +15,8 @@ LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.
 
 The LRM waits until each of its resources has stopped, has moved, or is in the state ``freeze``.
 """
+OUTLAST_PAUSE_S = 600.0
+"""How long a paused node's LRM delays an exit after which it would not be back before the reset."""
 _REBOOTS = frozenset({b"reboot.target", b"kexec.target", b"soft-reboot.target"})
 _NEEDED = (b"corosync.service", b"pve-cluster.service", b"pvedaemon.service", b"pve-ha-crm.service")
 """The units without which the LRM can't have its resources frozen."""
@@ -26,6 +28,12 @@ async def detect_exit_reason() -> Leaving:
     if _REBOOTS & set(jobs.split()):
         return Leaving.REBOOT
     return Leaving.POWER_OFF if b"shutdown.target" in jobs else Leaving.RESTART
+
+
+async def is_back_at_once() -> bool:
+    """Ask systemd whether it restarts this daemon, and need not wait for another unit first."""
+    jobs = {row[1]: row[2] for line in (await _list_jobs()).splitlines() if len(row := line.split()) > 2}
+    return jobs.get(b"pve-ha-lrm.service") == b"restart" and jobs.keys().isdisjoint(_NEEDED)
 
 
 async def hasten_needed_units() -> None:

@@ -40,7 +40,7 @@ from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.freezer import Freezer
 from kvorum.ha.daemons.guard import SURVEY_S, Guard
 from kvorum.ha.daemons.lease_losses import LeaseLoss, LeaseLosses
-from kvorum.ha.daemons.leaving import LEAVE_S, detect_exit_reason
+from kvorum.ha.daemons.leaving import LEAVE_S, OUTLAST_PAUSE_S, detect_exit_reason, is_back_at_once
 from kvorum.ha.daemons.link import (
     MAX_LINE,
     SOCKET,
@@ -173,6 +173,8 @@ class Lrm:
         If the store does not acknowledge the waiver either, HA may start the remaining guests on another
         node. So the watchdog stays armed, and resets this node unless pve-ha-lrm restarts in time.
         """
+        if await self._hands_pause_over():
+            return
         self._leaving = leaving = await detect_exit_reason()
         self._changed.set()
         self._send_grants()
@@ -193,6 +195,23 @@ class Lrm:
             self._guard.leave_armed()
         else:
             self._guard.disarm()
+
+    async def _hands_pause_over(self) -> bool:
+        """Returns whether the daemon's next run continues a pause, as it does after a crash.
+
+        A longer absence would reset the node, so such an exit waits for the pause's end.
+        """
+        deadline, is_first = self._clock() + OUTLAST_PAUSE_S, True
+        while self._pausing.is_whole and self._clock() < deadline:
+            if await detect_exit_reason() is not Leaving.RESTART:
+                break
+            if await is_back_at_once():
+                return self._pausing.is_whole
+            if is_first:
+                log.warning("this daemon ends after the pause, because the watchdog would reset the node now")
+            is_first = False
+            await self._wait_until(lambda: not self._pausing.is_whole, 2 * self._timing.interval)
+        return False
 
     def _can_be_frozen(self) -> bool:
         """Returns whether a leaving node has reason to wait for the HA manager."""
