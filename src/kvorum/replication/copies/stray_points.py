@@ -46,7 +46,8 @@ ANSWER_S = 10.0
 async def history_of(sender: Sender, job: Job) -> list[Dated]:
     """Returns the points that a job keeps on its target, the oldest first. Raises ``KvorumError``."""
     rows = msgspec.convert(await sender.call(job, "points"), list[dict[str, Any]])
-    return [Dated(PREFIX + row["point"], row["time"]) for row in rows[::-1] if not {"until", "job"} & {*row}]
+    counted = (row for row in rows[::-1] if not {"until", "job", "extra"} & {*row})
+    return [Dated(PREFIX + row["point"], row["time"]) for row in counted]
 
 
 async def leave_behind(store: Store, receiver: Receiver, job: str, home: str) -> None:

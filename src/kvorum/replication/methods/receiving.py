@@ -94,6 +94,8 @@ class PointRow(TypedDict):
     """For a point that undoes going back: when it expires."""
     job: NotRequired[str]
     """For a point that another job has made: that job."""
+    extra: NotRequired[bool]
+    """For a point that lasts only until the next one."""
 
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -178,6 +180,8 @@ def point_rows(replica: Replica | None) -> list[PointRow]:
             rows[-1]["until"] = int(point.until)
         if point.job:
             rows[-1]["job"] = point.job
+        if point.extra:
+            rows[-1]["extra"] = True
     return rows
 
 
