@@ -215,19 +215,25 @@ async def test_the_second_plan_of_containers_is_empty(provider: Provider) -> Non
     await provider.manage(f"{LXC}/201", by_bpg, {"description": "y\n", "cpulimit": 1.5, "delete": "startup"})
 
 
-_IN_CONFIG = pytest.mark.xfail(
-    strict=True,
-    raises=AssertionError,
-    reason="only root's settings may give a privileged container variables",
-)
-
-
-@needs_mounts
-@pytest.mark.parametrize("unprivileged", [1, pytest.param(0, marks=_IN_CONFIG)])
-async def test_the_second_plan_of_an_application_is_empty(provider: Provider, unprivileged: int) -> None:
-    by_bpg = {
+def application(provider: Provider, unprivileged: int) -> Values:
+    return {
         "vmid": 200, "ostemplate": image(provider.client.cluster, 1), "rootfs": "volume=local:0.03125",
         "arch": "amd64", "cmode": "tty", "hostname": "web", "memory": 64, "unprivileged": unprivileged,
         "swap": 0,
     }  # fmt: skip
-    await provider.manage(f"{LXC}/200", by_bpg, {"env": "A=1"}, {"delete": "env"})
+
+
+@needs_mounts
+async def test_the_second_plan_of_an_application_is_empty(provider: Provider) -> None:
+    await provider.manage(f"{LXC}/200", application(provider, 1), {"env": "A=1"}, {"delete": "env"})
+
+
+@needs_mounts
+async def test_a_privileged_applications_resource_must_name_the_images_values(provider: Provider) -> None:
+    """The node's programs get these variables too, so they must not come from the container's own files."""
+    by_bpg = application(provider, 0)
+    await provider.client.call("POST", LXC, by_bpg)
+    planned = await provider.plan(f"{LXC}/200", by_bpg)
+    assert planned.keys() == {"entrypoint", "env"}
+    named = {key: found for key, (_, found) in planned.items()}
+    await provider.manage(f"{LXC}/201", {**by_bpg, **named, "vmid": 201}, {"memory": 96})
