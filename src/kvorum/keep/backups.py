@@ -93,6 +93,8 @@ class Run(NamedTuple):
     """Whether the newest backup that has passed its test stays too."""
     leaps: Collection[int] = ()
     """The orders of the job's backups that have followed a leap of the clock (``periods.leaps_after``)."""
+    was_late: bool = False
+    """Whether one of the job's recent backups has followed a shorter leap (``periods.late_after``)."""
 
 
 def of_run(sides: Sequence[Side], run: Run, rescue: int = 0) -> dict[Copy, Permit]:
@@ -113,7 +115,7 @@ def of_run(sides: Sequence[Side], run: Run, rescue: int = 0) -> dict[Copy, Permi
         for heir, rules in side.heirs.items() if is_heir else ():
             if heir != run.owner:
                 theirs = [each for each in copies.values() if each.owner in (heir, None)]
-                other = Run(heir, keeps_tested=True, leaps=run.leaps)
+                other = Run(heir, keeps_tested=True, leaps=run.leaps, was_late=run.was_late)
                 spare -= {*theirs} - _spare(theirs, rules, other, everything)
         gone += [each for each in side.copies if copies[each] in spare and each.backup != run.made]
     return _permits(gone, everything, rescue)
@@ -160,6 +162,7 @@ def _spare(own: Collection[Copy], rules: Rules, run: Run, everything: Collection
     pinned = {each.backup for each in everything if each.is_pinned}
     failed = {each.backup for each in everything if each.test == "failed"}
     passed = {each.backup for each in everything if each.test == "ok"}
+    rules = periods.widened(rules) if run.was_late else rules
     spare: set[Copy] = set()
     for series in _groups((each for each in own if not each.unreadable), lambda each: each.backup.series):
         counted = list({each.backup: each for each in series if each.backup not in pinned}.values())

@@ -23,6 +23,8 @@ PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
 _BACK = datetime.timedelta(minutes=10)
 _LEAP = datetime.timedelta(days=8)
 """A weekly rule leaves shorter gaps. Runs that were missed for longer count as a leap, which keeps more."""
+_LATE = datetime.timedelta(hours=12)
+"""A run that is later than this follows a short leap, or a missed run."""
 _MAX_JUMPS = 4
 """Each jump keeps more, so a clock that jumps at every boot must not count each time."""
 
@@ -35,6 +37,22 @@ def leaps_after(
     Only a run can tell a short leap from a gap that the rules leave later.
     """
     return (*leaps, order)[-_MAX_JUMPS:] if at - due > _LEAP else tuple(leaps)
+
+
+def late_after(late: int, order: int, *, due: datetime.datetime, at: datetime.datetime) -> int:
+    """Returns the order of a job's last run that has followed a short leap, or 0 if that is long ago.
+
+    Missed runs look the same, and are common. So they are no ``leaps``, which count for as long as the rules
+    reach back, and of which a job remembers only a few.
+    """
+    if _LATE < at - due <= _LEAP:
+        return order
+    return late if order - late <= _LEAP.total_seconds() else 0
+
+
+def widened(rules: Mapping[str, int]) -> dict[str, int]:
+    """Returns the rules with one more period each, because a short leap may have ended one early."""
+    return {name: count + (name in PERIODS and count > 0) for name, count in rules.items()}
 
 
 def jumps_in(times: Sequence[datetime.datetime], known: Collection[int] = ()) -> list[int]:

@@ -150,12 +150,13 @@ def test_only_backups_from_after_a_pending_rescue_expire() -> None:
 
 def nights(rules: dict[str, int], error_days: Callable[[int], int]) -> Iterator[set[int]]:
     """Yields the nights whose backups are kept after each of 300 runs with a clock that is wrong."""
-    kept, leaps = list[Copy](), tuple[int, ...]()
+    kept, leaps, late = list[Copy](), tuple[int, ...](), 0
     for night in range(300):
         due = kept[-1].backup.at + datetime.timedelta(1) if kept else START
         kept.append(held("n1", night + error_days(night))[0]._replace(order=night, name=str(night)))
         leaps = periods.leaps_after(leaps, night, due=due, at=kept[-1].backup.at)
-        gone = expired([Side(kept, rules)], leaps=leaps)
+        late = periods.late_after(late, (night + 1) * 86_400, due=due, at=kept[-1].backup.at)
+        gone = expired([Side(kept, rules)], leaps=leaps, was_late=bool(late))
         kept = [each for each in kept if each not in gone]
         yield {int(each.order) for each in kept}
 
@@ -189,6 +190,20 @@ def test_a_short_leap_of_the_clock_expires_nothing_early(start: int, days: int) 
     assert min(wrong) <= min(right)
 
 
+@pytest.mark.parametrize("days", [1, 3, 8])
+@pytest.mark.parametrize("start", [144, 147, 150])
+@pytest.mark.parametrize("rules", [{"keep-monthly": 3}, {"keep-daily": 7, "keep-weekly": 4}])
+def test_a_leap_of_a_few_days_expires_nothing_early_and_keeps_nothing_for_ever(rules, start, days) -> None:
+    right, wrong = (
+        list(nights(rules, lambda _: 0)),
+        list(nights(rules, lambda night: days * (night >= start))),
+    )
+    for night in range(start, start + 8):
+        assert min(wrong[night]) <= min(right[night]), night
+    assert max(map(len, wrong)) <= sum(rules.values()) + 2 * len(rules)
+    assert len(wrong[-1]) == len(right[-1])
+
+
 def test_a_job_remembers_its_last_few_leaps_and_takes_no_rare_schedule_for_one() -> None:
     late = START + datetime.timedelta(30)
     assert periods.leaps_after([1, 2, 3, 4], 5, due=START, at=late) == (2, 3, 4, 5)
@@ -218,3 +233,11 @@ def test_the_settings_keep_their_count_while_their_names_run_ahead_of_the_clock(
     assert {each.name for each in gone.things} == {"new 0", "new 1"}
     assert not of_settings(archives, rules, now + 7 * day, rescue=now + 400 * day).things
     assert not of_settings(archives, {}, now).things
+
+
+@pytest.mark.xfail(strict=True, reason="only a backup job knows when its run was due")
+def test_a_short_leap_expires_no_replica_and_no_scheduled_snapshot_early() -> None:
+    times = [
+        datetime.datetime(2030, *each) for each in ((5, 2), (4, 28), (3, 31))
+    ]  # the clock skips April 29
+    assert periods.indexes_to_keep(times, {"keep-monthly": 2}) == {0, 1, 2}

@@ -59,14 +59,16 @@ class BackupState(msgspec.Struct, frozen=True):
     """The order of the last good backup. The next one gets a higher order, in whichever place."""
     leaps: tuple[int, ...] = ()
     """For a job: the orders of its last backups that have followed a leap of the clock, or missed runs."""
+    late: int = 0
+    """For a job: the order of a recent backup that has followed a shorter leap, or 0."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""
         return self.disks if int(self.last_success) <= backup_time <= self.ended else None
 
 
-def leaps_after(state: BackupState, schedule: str, start: float, order: int) -> tuple[int, ...]:
-    """Returns a job's ``leaps`` after a good backup that has started at the Unix time ``start``."""
+def leaps_after(state: BackupState, schedule: str, start: float, order: int) -> dict[str, object]:
+    """Returns a job's ``leaps`` and ``late`` after a good backup. ``start`` is its time, in Unix seconds."""
     due = None
     with contextlib.suppress(ValueError, OverflowError):  # somebody has edited the schedule or the state
         if state.last_success:
@@ -74,7 +76,10 @@ def leaps_after(state: BackupState, schedule: str, start: float, order: int) -> 
                 datetime.datetime.fromtimestamp(state.last_success)
             )
     at = datetime.datetime.fromtimestamp(start)
-    return periods.leaps_after(state.leaps, order, due=due or at, at=at)
+    return {
+        "leaps": periods.leaps_after(state.leaps, order, due=due or at, at=at),
+        "late": periods.late_after(state.late, order, due=due or at, at=at),
+    }
 
 
 def decode(data: bytes) -> dict[int, BackupState]:

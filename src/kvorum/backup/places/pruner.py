@@ -91,13 +91,16 @@ class Pruner:
             for copies, (storage, _, rules) in zip(found, scopes, strict=True)
         ]
         beforehand = made is None
-        state = last_backups(self._store).get(subject[1], BackupState())
+        state = (
+            last_backups(self._store).get(subject[1], BackupState()).jobs.get(options.job_id, BackupState())
+        )
         run = Run(
             options.owner,
             made=next((each.backup for each in found[0] if each.name == made), None),
             coming=datetime.datetime.fromtimestamp(time.time()) if beforehand else None,
             keeps_tested=options.keeps_tested,
-            leaps=state.jobs.get(options.job_id, BackupState()).leaps,
+            leaps=state.leaps,
+            was_late=bool(state.late),
         )
         if rescue := rescue_marker.pending(self._store):
             absent = ", ".join(rescue.absent)

@@ -81,7 +81,7 @@ class BackupReporter:
         return bool(state.last_failure or state.jobs.get(job, state).last_failure)
 
     async def _record(
-        self, vmids: Sequence[int], job: str, leaps: Mapping[str, tuple[int, ...]], **fields: object
+        self, vmids: Sequence[int], job: str, leaps: Mapping[str, Mapping[str, object]], **fields: object
     ) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
@@ -96,7 +96,7 @@ class BackupReporter:
                     for id in ids
                     if job or id in state.jobs
                 }
-                own |= {id: replace(own[id], leaps=leaps[id]) for id in own.keys() & leaps.keys()}
+                own |= {id: replace(own[id], **leaps[id]) for id in own.keys() & leaps.keys()}
                 states[vmid] = replace(state, jobs={**state.jobs, **own}, **fields)
             edit.write(FILE, encode(states))
 
