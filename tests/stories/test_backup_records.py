@@ -22,7 +22,7 @@ from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
 from kvorum.core.errors import KvorumError
 from kvorum.protection import backup_lists, unpruned
-from kvorum.settings import saving
+from kvorum.settings import record, saving, shelves
 from kvorum.storage import Storages, backup_news, pins
 from kvorum.store import edit_files, rescue_marker
 from kvorum.upgrade import backup_heirs
@@ -174,6 +174,26 @@ async def test_a_leap_that_looks_like_a_gap_of_the_rules_expires_nothing_early(b
         await nodes.call("PUT", "/cluster/backup/job", {"schedule": schedule})
         await nodes.run("POST", "/nodes/n1/vzdump", request | {"notes-template": f"{month}-{day}"})
     assert {*await backups.rows()} == {"3-28", "4-28", "5-29"}
+
+
+async def test_a_leap_of_a_few_days_expires_nothing_early(backups: Backups) -> None:
+    nodes, rules = backups.nodes, "keep-monthly=2"
+    nodes.patch.setattr("kvorum.backup.vzdump.job.time", targets.time)
+    nodes.patch.setattr("kvorum.backup.service.start_job", AsyncMock())  # the test starts the runs
+    await backups.add_job("job", rules)
+
+    async def run(month: int, day: int, schedule: str) -> set[str]:
+        backups.now = datetime(2024, month, day, 22).timestamp()
+        await nodes.call("PUT", "/cluster/backup/job", {"schedule": schedule})
+        request = {"vmid": 100, "storage": "local", "job-id": "job", "prune-backups": rules}
+        await nodes.run("POST", "/nodes/n1/vzdump", request | {"notes-template": f"{month}-{day}"})
+        return {*await backups.rows()}
+
+    for month in (3, 4):
+        await run(month, 28, "*-*-28")
+    for day in range(2, 11):
+        assert await run(5, day, "21:00") == {"3-28", "4-28", f"5-{day}"}
+    assert await run(5, 11, "21:00") == {"4-28", "5-11"}
 
 
 async def test_a_guest_that_a_job_has_never_backed_up_keeps_its_backups_without_a_record(
@@ -331,11 +351,46 @@ async def test_new_notes_for_a_copy_without_a_pin_leave_the_pin_of_the_other_pla
     assert pin.exists() and {*await backups.rows("n2")} == {"edited", "new"}
 
 
-@pytest.mark.xfail(strict=True, reason="only 'pvecm settings list' shows them, and no command removes them")
-async def test_a_notice_names_a_removed_jobs_archives_of_the_settings(backups: Backups) -> None:
-    nodes = backups.nodes
-    await backups.add_job("daily", "keep-last=1")
-    await backups.run("daily", "daily", settings=1)
+async def test_a_notice_names_a_removed_jobs_archives_of_the_settings_until_they_are_deleted(
+    backups: Backups,
+) -> None:
+    nodes, path = backups.nodes, "/kvorum/cluster/settings"
+
+    async def named() -> list[str]:
+        rows = await nodes.call("POST", "/cluster/problems")
+        text = " ".join(row["message"] for row in rows if row["code"] == "settings-without-job")
+        return [each for each in names if each in text]
+
+    for job in ("daily", "monthly"):
+        await backups.add_job(job, "keep-last=2")
+    for job in ("daily", "daily", "daily", "monthly", ""):
+        await backups.run("notes", job, keep=2, settings=1)
+    names = sorted(each.name for each in backups.folder().rglob("settings-*-n1-*"))
+    assert len(names) == 4 and not await named()
+    await nodes["n1"].restart_daemon()
     await nodes.call("DELETE", "/cluster/backup/daily")
-    (archive,) = backups.folder().rglob("settings-*-n1-*")
-    assert any(archive.name in row["message"] for row in await nodes.call("POST", "/cluster/problems"))
+    await backups.add_job("daily", "keep-last=2")
+    assert await named() == names[:2]
+    with pytest.raises(KvorumError, match="has no backup of the settings named 'other'"):
+        await nodes.call("DELETE", path, {"archive": f"{names[0]},other", "storage": "local"}, on="n1")
+    assert await named() == names[:2]
+    await nodes.call("DELETE", path, {"archive": ",".join(names[:2]), "storage": "local"}, on="n1")
+    assert not await named()
+    assert sorted(row["archive"] for row in await nodes.call("GET", path, on="n1")) == names[2:]
+
+
+async def test_a_deletion_of_the_settings_fails_where_they_stay(backups: Backups) -> None:
+    nodes, path = backups.nodes, "/kvorum/cluster/settings"
+    await backups.run("notes", settings=1)
+    (row,) = await nodes.call("GET", path, on="n1")
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(KvorumError, match="has kept"):
+        patch.setattr(shelves._Folder, "_remove", AsyncMock())  # like an append-only repository
+        await nodes.call("DELETE", path, row, on="n1")
+    await edit_files(
+        nodes.store,
+        lambda edit: record.write(edit, record.Record(row["archive"], 0, "", "", {}, {})),
+        who="root@pam",
+    )
+    with pytest.raises(KvorumError, match="restore is not finished"):
+        await nodes.call("DELETE", path, row, on="n1")
+    assert await nodes.call("GET", path, on="n1") == [row]

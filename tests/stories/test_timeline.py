@@ -237,3 +237,40 @@ async def test_the_server_names_only_the_disks_that_keep_a_snapshot_from_working
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"scsi2": "local:0.01,format=raw"})
     answer = await cluster.call("GET", path, {"feature": "snapshot"})
     assert answer["kvorum-convert"] == [{"disk": "scsi2", "storage": "local", "format": "qcow2"}]
+
+
+@pytest.mark.parametrize("is_id_reused", [False, True])
+async def test_a_notice_names_a_destroyed_guests_replicas_until_they_are_deleted(
+    three_nodes: ThreeNodes, is_id_reused: bool
+) -> None:
+    nodes = three_nodes
+
+    async def named() -> set[tuple[str, str]]:
+        rows = [
+            row
+            for row in await nodes.call("POST", "/cluster/problems")
+            if row["code"] == "replicas-without-guest"
+        ]
+        return {
+            (row["values"]["node"], each.split()[1])
+            for row in rows
+            for each in row["values"]["copies"].split(", ")
+        }
+
+    await nodes.create(100, scsi0=LOCAL, start=1)
+    await nodes.replicate(100, "n2")
+    await nodes.write(100, 1)
+    await nodes["n1"].kill()
+    await nodes.take_over("n2")
+    await nodes["n1"].boot()
+    await nodes.run_replication(100)
+    await nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1, "force": 1})
+    assert not await named()
+    await nodes.run("DELETE", nodes.vm(100), {"purge": 1})
+    if is_id_reused:
+        await nodes.create(100, "n3")
+    found = await named()
+    assert len(found) == 2, "the replica that no job updates, and the disks from before the failover"
+    for node, copy in sorted(found):
+        await nodes.run("DELETE", "/kvorum/copies/100", {"copy": copy, "node": node, "force": 1})
+    assert not await named() and not nodes["n1"].images()

@@ -514,20 +514,24 @@ def selftest(base: Base) -> Part:
 
 @component(files=["jobs.cfg", "priv/settings-key"])
 def settings_reminders(base: Base) -> None:
-    from kvorum.settings import record
+    from kvorum.settings import own_archives, record
 
     store = base.store
     changes = store.on_files("jobs.cfg", "storage.cfg", "priv/settings-key", "priv/restored", "paused-")
     find = partial(record.problems, store, base.storages)
     base.services.checks.add(record.CHECK, find, on=[changes, store.watch_membership])
+    own = own_archives.OwnArchives(store, base.storages, base.paths.state)
+    base.services.checks.add(own_archives.CHECK, own.problems, on=[changes], every_s=own_archives.LOOK_S)
 
 
 @component("settings", "backup.cluster_settings")
 def settings(base: Base) -> None:
     from kvorum.backup.cluster_settings import ClusterSettings
+    from kvorum.settings.own_archives import OwnArchives
     from kvorum.settings.saving import Saver
 
-    saver = base.services.add(Saver, Saver(base.store, base.storages, base.peers, base.machine.root))
+    own = OwnArchives(base.store, base.storages, base.paths.state)
+    saver = base.services.add(Saver, Saver(base.store, base.storages, base.peers, base.machine.root, own))
     base.services.add(ClusterSettings, saver)
 
 

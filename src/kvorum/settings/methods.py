@@ -29,7 +29,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.moving.plan import Part, Plan
-from kvorum.settings import adoption, finding, keys, members, restoring, saving
+from kvorum.settings import adoption, finding, keys, members, own_archives, restoring, saving
 from kvorum.storage import Storages, prune
 from kvorum.store import Edit, edit_files
 from kvorum.store.cluster_files import ClusterFiles
@@ -40,6 +40,11 @@ _PATH = "/kvorum/cluster/settings"
 class Export(Parameters):
     archive: str = Field("", max_length=128, description="The name of the backup. Default: the newest.")
     file: str = Field(pattern=r"^/[^\x00]*$", description="The new .tar.gz file on this node.")
+
+
+class Delete(Parameters):
+    archive: str = Field(pattern=r"[^,;\s]", max_length=8192, description="The backups' names, with commas.")
+    storage: StorageName
 
 
 class WithKey(Parameters):
@@ -121,6 +126,14 @@ async def key(ctx: Context, p: NoParameters) -> str:
 async def index(ctx: Context, p: NoParameters) -> list[SettingsBackup]:
     """List the backups of settings that this node can reach, the newest first."""
     return await _listed(ctx, ctx.service(Storages))
+
+
+@method("DELETE", _PATH, permission=RootOnly(), protected=True,
+        commands=(Command("pvecm settings delete", "archive"),))  # fmt: skip
+async def delete(ctx: Context, p: Delete) -> None:
+    """Delete backups of the settings from one storage, such as those of a removed job."""
+    await ctx.service(saving.Saver).delete(p.storage, words(p.archive))
+    ctx.services.checks.run_soon(own_archives.CHECK)
 
 
 @method("POST", f"{_PATH}/search", permission=RootOnly(), protected=True,

@@ -28,6 +28,7 @@ from kvorum.moving.archive import Archive
 from kvorum.moving.before_move import Saved
 from kvorum.settings import keys, record, runs, shelves
 from kvorum.settings.keys import Key
+from kvorum.settings.own_archives import OwnArchives
 from kvorum.settings.shelves import Name, Shelf
 from kvorum.storage import Storages
 from kvorum.storage.host.own_thread import in_own_thread
@@ -89,11 +90,10 @@ async def _earlier(shelf: Shelf, key: Key) -> list[Name]:
 class Saver(ClusterSettings):
     """Backs up the settings from this node. ``root`` is the folder with the host's ``etc``."""
 
-    def __init__(self, store: Store, storages: Storages, peers: Peers, root: Path) -> None:
+    def __init__(self, store: Store, storages: Storages, peers: Peers, root: Path, own: OwnArchives) -> None:
         self._store, self._storages, self._peers, self.root = store, storages, peers, root
         self._turn = asyncio.Lock()
-        self._owners: dict[str, dict[Name, str | None]] = {}
-        """``Run.owner`` of the archives that this daemon has read, by storage."""
+        self._own = own
 
     async def back_up(self, place: Place, rules: Mapping[str, int], log: Log, owner: str) -> None:
         if restore_marker.is_paused(self._store):  # a half-restored cluster must not pass for the newest
@@ -143,8 +143,11 @@ class Saver(ClusterSettings):
             # Only the archive of an unfinished restore can bring back the guests that still wait.
             needed = restore.archive if (restore := record.read(Edit(self._store))) else ""
             rescue = rescue_marker.pending(self._store)
-            owners = await self._owners_of(storage, shelf, key, name, owner, earlier) if rules else {}
-            earlier = [each for each, its in owners.items() if its in (owner, None)]
+            if not rules:  # nothing is pruned, so no further archive is read
+                known = await self._own.owners(storage)
+                earlier = [each for each in earlier if str(each) in known]
+            owners = await self._owners_of(storage, shelf, key, name, owner, earlier)
+            earlier = [each for each, its in owners.items() if rules and its in (owner, None)]
             jobs = await self._rules_of_jobs(storage) if None in map(owners.get, earlier) else []
             permit = shelves.expired(name, earlier, rules, rescue.time if rescue else 0, jobs)
             if old := [
@@ -155,17 +158,46 @@ class Saver(ClusterSettings):
                 except KvorumError as error:
                     log.warn(f"the older backups of the settings were not pruned: {error}")
 
+    async def delete(self, storage: str, names: Sequence[str]) -> None:
+        """Remove the archives that a user has named. Raises ``KvorumError``."""
+        shelf = shelves.shelf_of(self._storages.get(storage))
+        if (restore := record.read(Edit(self._store))) is not None and restore.archive in names:
+            raise KvorumError(
+                f"the cluster's restore is not finished, and needs '{restore.archive}'; first run 'pvecm "
+                "settings release'"
+            )
+        async with self._turn:
+            present = {str(name): name for name in await shelf.names()}
+            if unknown := [name for name in names if name not in present]:
+                raise KvorumError(
+                    f"storage '{storage}' has no backup of the settings named '{unknown[0]}'; see 'pvecm "
+                    "settings list' on the node that has it"
+                )
+            await shelf.remove(
+                [present[name] for name in names], keep_rules.named(map(Thing.of_volume, names))
+            )
+            left = {*map(str, await shelf.names())}
+            known = await self._own.owners(storage)
+            await self._own.note(storage, {name: owner for name, owner in known.items() if name in left})
+        if kept := sorted(left.intersection(names)):
+            raise KvorumError(
+                f"storage '{storage}' has kept '{kept[0]}'; check whether that is protected there, and "
+                "whether the storage is append-only or busy"
+            )
+
     async def _owners_of(
         self, storage: str, shelf: Shelf, key: Key, new: Name, owner: str | None, earlier: Sequence[Name]
     ) -> dict[Name, str | None]:
         """Returns the owners of a series' earlier archives. One that can't be read is left out, and stays."""
-        known, found = self._owners.get(storage, {}), {}
+        known, found = await self._own.owners(storage), {}
         for name in (each for each in earlier if each.series == new.series):
             with contextlib.suppress(KvorumError):
                 found[name] = (
-                    known[name] if name in known else runs.of((await opened(shelf, name, key))[0]).owner
+                    known[str(name)]
+                    if str(name) in known
+                    else runs.of((await opened(shelf, name, key))[0]).owner
                 )
-        self._owners[storage] = {**found, new: owner}
+        await self._own.note(storage, {str(name): its for name, its in {**found, new: owner}.items()})
         return found
 
     async def _rules_of_jobs(self, storage: str) -> list[Mapping[str, int]]:

@@ -51,6 +51,7 @@ USERS = {
         "replication/copies/last_state.py",
         "replication/copies/stray_points.py",
         "replication/transfer/target.py",
+        "settings/saving.py",
         "storage/methods/volumes.py",
     },
     "rules.parts_of": {

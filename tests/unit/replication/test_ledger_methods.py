@@ -67,6 +67,7 @@ EXCUSED = {
         DELETE /kvorum/nodes/{node}/imports
         POST /kvorum/nodes/{node}/aplinfo/update
         POST /kvorum/nodes/{node}/setup/storage
+        DELETE /kvorum/cluster/settings
         POST /kvorum/cluster/settings/export
         POST /kvorum/cluster/settings/key
         POST /kvorum/cluster/settings/plan

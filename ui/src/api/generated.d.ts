@@ -2149,6 +2149,7 @@ export interface Answers {
       text: string;
     };
   };
+  "DELETE /kvorum/cluster/settings": { data: null };
   "GET /kvorum/cluster/settings": { data: Array<{ archive: string; storage: string }> };
   "POST /kvorum/cluster/settings/export": { data: null };
   "POST /kvorum/cluster/settings/key": { data: string };

@@ -61,6 +61,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Seit der Wiederherstellung des Clusters ruhen HA, Replikation, Autostart und das Löschen alter Sicherungen.|Prüfen Sie die Gäste, und geben Sie den Cluster dann frei.",
     "settings-waiting":
       "Diese Knoten und Gäste fehlen seit der Wiederherstellung des Clusters: {names}.|Nehmen Sie die Knoten auf und wiederholen Sie die Wiederherstellung, oder geben Sie sie auf.",
+    "settings-without-job":
+      "Kein Job dünnt diese Sicherungen der Cluster-Einstellungen auf Storage {storage} aus: {name}.|Sobald Sie sie nicht mehr brauchen, führen Sie auf {node} 'pvecm settings delete ARCHIVE --storage {storage}' aus.",
     "settings-ready":
       "Alle Knoten und Gäste sind zurück, aber die Jobs und HA-Einträge der letzten warten noch.|Geben Sie sie frei.",
     "move-unconfirmed":
@@ -371,6 +373,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} fehlen möglicherweise Daten, die ein aufbewahrtes Replikat auf {target} hat.|Die Zeitleiste nennt den Grund. Prüfen Sie einen Klon dieses Replikats. Setzen Sie den Gast dann darauf zurück, oder löschen Sie es.",
     "replica-kept-space":
       "Storage {storage} auf {node} ist fast voll und enthält aufbewahrte Replikate von Gästen: {copies}.|Löschen Sie nicht mehr benötigte Replikate in der Zeitleiste des jeweiligen Gasts.",
+    "replicas-without-guest":
+      "Knoten {node} bewahrt Replikate von Gästen auf, die es nicht mehr gibt. Sie laufen nie ab: {copies}.|Löschen Sie nicht mehr benötigte Replikate in der Shell eines Knotens. Der Befehl steht im Handbuch.",
     "replica-thinned":
       "Das Replikat von {guest} behält weniger Stände, weil der Platz auf {target} knapp wurde. Der neueste und der älteste bleiben.|Prüfen Sie, ob der Gast so viel schreiben soll. Schaffen Sie dann Platz, oder bewahren Sie weniger auf.",
     "replica-unannounced":

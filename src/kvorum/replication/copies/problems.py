@@ -1,4 +1,4 @@
-"""Reports the kept copies that need the administrator: those with data of their own, and those in the way."""
+"""Reports the kept copies that need the administrator: with data of their own, in the way, or of no guest."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from kvorum.guests.registry import Registry
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
 from kvorum.replication.records import primary
-from kvorum.replication.records.config import sync_job
+from kvorum.replication.records.config import jobs, sync_job
+from kvorum.replication.records.index import LastState
+from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.replicas import Replicas
-from kvorum.storage import Storages
-from kvorum.store import Store
+from kvorum.storage import Storages, identities
+from kvorum.store import Store, restore_marker
 
 SHORT_FRACTION = 0.1
 """Space is short if no more than this part of a storage is free."""
@@ -59,6 +61,17 @@ REPLICA_KEPT_SPACE = ProblemType(
     view=View(guest="replication", datacenter="replication"),
     manual="replication.md",
 )
+REPLICAS_WITHOUT_GUEST = ProblemType(
+    "replicas-without-guest",
+    Severity.NOTICE,
+    values="node copies",
+    message="Node {node} keeps replicas of guests that no longer exist, and they never expire: {copies}.",
+    remedy="Delete those that you no longer need: pvesr delete-copy VMID ID --node {node} --force 1",
+    page_remedy="Delete those that you no longer need in a node's shell. The manual has the command.",
+    view=View(datacenter="replication"),
+    manual="reference/copies.md",
+    note="Also if another guest has the id now.",
+)
 
 
 async def find_problems(
@@ -75,7 +88,12 @@ async def find_problems(
         (f"{each.vmid} {each.snapshot}", each.all_volumes)
         for each in sorted(states, key=lambda each: -each.size)
     ]
-    aside = (each for each in await asyncio.to_thread(replicas.all) if each.abandoned and each.points)
+    stored = await asyncio.to_thread(replicas.all)
+    if labels := _without_guest(store, states, stored):
+        problems.append(
+            REPLICAS_WITHOUT_GUEST.at(Object.node(store.node), node=store.node, copies=_named(labels))
+        )
+    aside = (each for each in stored if each.abandoned and each.points)
     could_go += [(f"{each.vmid} {each.points[-1].id}", [*each.all_volumes]) for each in aside]
     by_storage = defaultdict[str, list[str]](list)
     for label, volumes in could_go:
@@ -103,6 +121,22 @@ async def find_thinned(store: Store, replicas: Replicas, in_disks: Mapping[int, 
     ]
 
 
+def _without_guest(store: Store, states: Sequence[LastState], replicas: Sequence[Replica]) -> list[str]:
+    """Returns the guest's id and the name of each copy that stays as all that is left of its guest."""
+    copies = [(each.vmid, each.snapshot, each.identity, each.at) for each in states]
+    copies += [(each.vmid, each.job, each.identity, each.at) for each in replicas if each.points]
+    gone = [
+        (vmid, name)
+        for vmid, name, identity, at in copies
+        if not identities.token_of(store, vmid) or identities.is_earlier(store, vmid, identity, at)
+    ]
+    if not gone:
+        return []
+    going = {id for id, job in jobs(store).items() if job.removing}
+    waiting = restore_marker.waiting_guests(store)
+    return [f"{vmid} {name}" for vmid, name in sorted(gone) if name not in going and vmid not in waiting]
+
+
 def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:
     registry, job = Registry(store), sync_job(store, vmid)
     may_be_harmless = reason == Reason.DIFFERS and job is not None and job.target == node
@@ -120,5 +154,8 @@ def _own_data(store: Store, vmid: int, node: str, reason: str) -> Problem:
 
 
 def _in_the_way(node: str, storage: str, labels: Sequence[str]) -> Problem:
-    copies = ", ".join(labels[:MAX_NAMED]) + ", …" * (len(labels) > MAX_NAMED)
-    return REPLICA_KEPT_SPACE.at(Object.node(node), node=node, storage=storage, copies=copies)
+    return REPLICA_KEPT_SPACE.at(Object.node(node), node=node, storage=storage, copies=_named(labels))
+
+
+def _named(labels: Sequence[str]) -> str:
+    return ", ".join(labels[:MAX_NAMED]) + ", …" * (len(labels) > MAX_NAMED)
