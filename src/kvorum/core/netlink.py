@@ -114,6 +114,11 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
         offset += max(_HEADER.size, (length + 3) & ~3)
 
 
+def netfilter_header(family: int = 0, resource: int = 0) -> bytes:
+    """Returns the four bytes that precede the attributes of each message to netfilter."""
+    return struct.pack("!BBH", family, 0, resource)
+
+
 def attribute(type: int, value: bytes | str | int) -> bytes:
     """Returns an attribute with its padding. A number takes 32 bits, in the host's byte order."""
     if not isinstance(value, bytes):

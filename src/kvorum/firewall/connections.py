@@ -14,7 +14,7 @@ import msgspec
 
 from kvorum.core import netlink
 from kvorum.core.netlink import NESTED, attribute, attributes
-from kvorum.firewall.netfilter import ANSWERED, ORIGINAL, REPLY, STATUS, header, tracked
+from kvorum.firewall.netfilter import ANSWERED, ORIGINAL, REPLY, STATUS, tracked
 from kvorum.firewall.nft import connection_mark
 
 MAX_CONNECTIONS = 20_000
@@ -77,7 +77,7 @@ def insert(connections: Iterable[Connection]) -> int:
     count = 0
     with netlink.connect(netlink.NETFILTER) as link:
         for connection in connections:
-            request = header(connection.family) + _body(connection)
+            request = netlink.netfilter_header(connection.family) + _body(connection)
             with contextlib.suppress(OSError):
                 list(netlink.ask(link, _NEW, request, netlink.CREATE | netlink.ACK))
                 count += 1

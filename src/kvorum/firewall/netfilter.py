@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import AsyncIterator, Generator, Iterator
 
 from kvorum.core import netlink
@@ -19,14 +18,9 @@ ANSWERED = 0x02
 """A bit of ``STATUS``."""
 
 
-def header(family: int = 0, resource: int = 0) -> bytes:
-    """Returns the four bytes that precede the attributes of each message."""
-    return struct.pack("!BBH", family, 0, resource)
-
-
 def table_handle(family: str, name: str) -> int | None:
     """Returns the number of a table of nftables, or None if it does not exist."""
-    request = header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
+    request = netlink.netfilter_header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
     try:
         (table,) = netlink.request(netlink.NETFILTER, _GET_TABLE, request)
     except FileNotFoundError:
@@ -37,14 +31,14 @@ def table_handle(family: str, name: str) -> int | None:
 def rule_count(table: str) -> int:
     """Returns the number of rules in a table. A missing table has none."""
     family, name = table.split()
-    request = header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
+    request = netlink.netfilter_header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
     return len(netlink.request(netlink.NETFILTER, _GET_RULES, request, netlink.DUMP))
 
 
 def counters(table: str, chain: str) -> Iterator[tuple[str, int, int]]:
     """Yields the comment, the packets and the bytes of each rule in a chain that has them."""
     family, name = table.split()
-    request = header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
+    request = netlink.netfilter_header(_FAMILIES[family]) + netlink.attribute(_TABLE_NAME, name)
     request += netlink.attribute(_RULE_CHAIN, chain)
     for answer in netlink.request(netlink.NETFILTER, _GET_RULES, request, netlink.DUMP):
         rule = netlink.attributes(answer[4:])
@@ -60,7 +54,9 @@ def counters(table: str, chain: str) -> Iterator[tuple[str, int, int]]:
 def tracked(family: int, conditions: bytes = b"") -> Generator[tuple[int, dict[int, bytes]]]:
     """Yields the family and the attributes of each tracked connection. The family 0 stands for all."""
     with netlink.connect(netlink.NETFILTER) as link:
-        for answer in netlink.ask(link, _GET_CONNECTIONS, header(family) + conditions, netlink.DUMP):
+        for answer in netlink.ask(
+            link, _GET_CONNECTIONS, netlink.netfilter_header(family) + conditions, netlink.DUMP
+        ):
             yield answer[0], netlink.attributes(answer[4:])
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from kvorum.core import netlink
 from kvorum.core.reconciler import until
-from kvorum.firewall import netfilter, nft
+from kvorum.firewall import nft
 from kvorum.firewall.model import ICMP, ICMPV6, PORT_PROTOCOLS, TCP, UDP
 from kvorum.firewall.steps import Origin
 
@@ -139,7 +139,7 @@ class PacketLog:
         settings = netlink.attribute(_COMMAND, bytes([_BIND]))
         settings += netlink.attribute(_MODE, struct.pack("!IBx", 0xFFFF, _COPY_PACKET))
         with netlink.connect(netlink.NETFILTER) as link:
-            list(netlink.ask(link, _CONFIGURE, netfilter.header(resource=nft.LOG_GROUP) + settings))
+            list(netlink.ask(link, _CONFIGURE, netlink.netfilter_header(resource=nft.LOG_GROUP) + settings))
             link.setblocking(False)
 
             async def write_batch() -> None:

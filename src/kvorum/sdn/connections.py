@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from kvorum.core import netlink
 from kvorum.core.netlink import NESTED, attribute, attributes
-from kvorum.firewall.netfilter import ANSWERED, ORIGINAL, REPLY, STATUS, header, tracked
+from kvorum.firewall.netfilter import ANSWERED, ORIGINAL, REPLY, STATUS, tracked
 
 _DELETE = 1 << 8 | 2
 _ADDRESSES, _PORTS = 1, 2
@@ -42,6 +42,6 @@ def forget_stale(targets: Targets, own: Collection[IPv4Address], ranges: Collect
             address = IPv4Address(attributes(reply[_ADDRESSES])[_SOURCE])
             is_stale |= (address, int.from_bytes(attributes(reply[_PORTS])[_SOURCE_PORT])) != targets[key]
         if is_stale:
-            request = header(socket.AF_INET) + attribute(ORIGINAL | NESTED, entry[ORIGINAL])
+            request = netlink.netfilter_header(socket.AF_INET) + attribute(ORIGINAL | NESTED, entry[ORIGINAL])
             with contextlib.suppress(FileNotFoundError):
                 netlink.request(netlink.NETFILTER, _DELETE, request)

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from kvorum.core import netlink
 from kvorum.core.paths import Paths
-from kvorum.firewall import connections, netfilter, nft
+from kvorum.firewall import connections, nft
 from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.last_good import Chooser, Texts
@@ -235,7 +235,7 @@ def compare(
 ) -> Counter[str]:
     """Checks that each packet meets the fate that ``explain`` names, by the rule that it names."""
     with netlink.connect(netlink.NETFILTER) as link:  # forget all connections
-        list(netlink.ask(link, 1 << 8 | 2, netfilter.header()))
+        list(netlink.ask(link, 1 << 8 | 2, netlink.netfilter_header()))
     received(receivers + senders)
     before, numbered = counters(), {next(NUMBERS): packet for packet in packets}
     for number, packet in numbered.items():

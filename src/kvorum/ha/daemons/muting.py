@@ -102,7 +102,7 @@ def _tables(cards: Collection[str], ports: Collection[int]) -> Iterator[_Message
 
 def _table(family: int, hook: int, matches: Collection[bytes]) -> Iterator[_Message]:
     """Yields the messages that replace a table with one that drops the ``matches``, or with none."""
-    named = _header(family) + attribute(1, TABLE)
+    named = netlink.netfilter_header(family) + attribute(1, TABLE)
     create = (_NEW_TABLE, netlink.CREATE, named + _number(2, _OWNER))
     yield create  # a missing table can't be deleted
     yield _DELETE_TABLE, 0, named
@@ -117,14 +117,10 @@ def _table(family: int, hook: int, matches: Collection[bytes]) -> Iterator[_Mess
 
 def _transact(link: socket.socket, messages: list[_Message], *, commits: bool = True) -> None:
     """Send one batch. Without its closing message, the kernel checks the batch, and then discards it."""
-    marker = _header(0, _NFTABLES)
+    marker = netlink.netfilter_header(0, _NFTABLES)
     batch = [(_BATCH_BEGIN, 0, marker), *messages, *[(_BATCH_END, 0, marker)] * commits]
     link.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _SEND_BYTES)  # a batch must be one datagram
     netlink.tell(link, batch)
-
-
-def _header(family: int, resource: int = 0) -> bytes:
-    return struct.pack("!BBH", family, 0, resource)
 
 
 def _number(type: int, value: int) -> bytes:
