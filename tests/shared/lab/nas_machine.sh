@@ -14,6 +14,7 @@ lock_daemons() {
     quietly rpc.statd --no-notify
 }
 
+# start_nas [LEASE_S] starts the servers. With the default lease, a failover that waits for it misses every deadline.
 start_nas() {
     modprobe -a nfsd nfsv3 nfsv4 cifs veth bridge
     ip link add nas type bridge
@@ -26,7 +27,7 @@ start_nas() {
     mount -t tmpfs --make-shared mounts /mnt
 
     mount -t nfsd nfsd /proc/fs/nfsd
-    echo 3600 >/proc/fs/nfsd/nfsv4leasetime # so a failover that waits for the lease misses every deadline
+    echo ${1:-3600} >/proc/fs/nfsd/nfsv4leasetime
     lock_daemons
     touch /etc/exports /var/lib/nfs/etab /var/lib/nfs/rmtab
     exportfs -o rw,no_root_squash,fsid=0 198.18.90.0/24:/srv/nas
