@@ -119,7 +119,7 @@ def test_only_the_muted_containers_fall_silent_also_across_a_restart_of_the_daem
         os.close(first._descriptor)  # the daemon crashes
         assert (answers("192.0.2.2", 9), answers("192.0.2.3", 9)) == (False, True)
         Muting(descriptors).set([], [])
-        assert answers("192.0.2.2", 9)
+        assert any(answers("192.0.2.2", 9) for _ in range(20))  # ARP may have to ask again
 
 
 @pytest.mark.parametrize("resumes", [True, False])
