@@ -41,7 +41,7 @@ PAGE := src/kvorum/server/page/index.html src/kvorum/server/manual/index.html
 RELEASED := $(shell tail -n 2 packaging/releases | awk '{ print "build/released/kvorum_" $$1 "_amd64.deb" }')
 AREAS := $(sort $(notdir $(patsubst %/,%,$(dir $(wildcard tests/soak/*/test_*.py)))))
 # These call the product inside lab machines, only in `make soak`. mypy finds their outdated calls sooner.
-MACHINE_SCRIPTS := $(addprefix tests/shared/lab/,held_guests.py lvm_walk.py nas_failover.py storage_walk.py)
+MACHINE_SCRIPTS := $(addprefix tests/shared/lab/,held_guests.py lvm_walk.py nas_failover.py paused_on_nas.py storage_walk.py)
 
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006

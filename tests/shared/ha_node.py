@@ -25,6 +25,7 @@ from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import State
 from kvorum.ha.requests.followers import Followers
 from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status.reports import Outage
 from kvorum.interface import TaskLog
 from kvorum.store import Write
 from kvorum.systemd.descriptors import DescriptorStore
@@ -91,11 +92,20 @@ class FakeCgroups:
         self.folder, self.guests = folder, guests
         self.obstacle = "A test has no cgroups."
         self.ports: tuple[int, ...] = ()
+        self.broken = set[int]()
+        """The guests whose shared disk fails."""
 
     def describe(self, sid: str, *, is_active: bool) -> Pausable:
         if is_active and self.obstacle:
             raise KvorumError(self.obstacle)
         return Pausable(sid, str(self.folder / sid), ports=self.ports)
+
+    async def repair(self, vmid: int, outage: Outage) -> str:
+        if vmid not in self.broken:
+            return ""
+        self.broken.remove(vmid)
+        self.guests.change(vmid, False)
+        return "is restarted"
 
     def has_remains(self, vmid: int) -> bool:
         return vmid in self.guests.started

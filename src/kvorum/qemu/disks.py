@@ -86,6 +86,11 @@ def writes_back(disk: Disk) -> bool:
     return _CACHE[disk.options.get("cache", "none")][0]
 
 
+def uses_page_cache(disk: Disk) -> bool:
+    """Returns whether a disk's writes pass the host's cache."""
+    return not _CACHE[disk.options.get("cache", "none")][1]
+
+
 def ignores_flushes(disk: Disk) -> bool:
     """Returns whether flushed writes may stay in the host's cache."""
     return _CACHE[disk.options.get("cache", "none")][2]

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
+from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.loading import load
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S
@@ -272,7 +273,8 @@ def ha(base: Base) -> Part:
         get(Failovers),
         get(DiskFailures),
     )
-    pause = GuestPause(store, base.paths, PausableGuests(get(GuestManager), base.paths))
+    pausable = PausableGuests(get(GuestManager), get(ContainerVolumes), base.paths)
+    pause = GuestPause(store, base.paths, pausable)
     agent = GuestAgent(
         store,
         services.add(NodeGuests, guests),

@@ -1,36 +1,48 @@
 """Describes a guest for HA's pause: what must be frozen and muted, or why a pause can't contain it.
 
 A pause contains a guest if the guest can change nothing that another node sees. In doubt, it does not.
+
+This module also repairs a resumed guest whose shared disk has not outlasted the pause.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
 
 from kvorum.container.lxc import unit
+from kvorum.container.running import RunningContainer
+from kvorum.container.volumes import ContainerVolumes, devices
+from kvorum.core import clock
 from kvorum.core.cgroup import CGROUPS
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
-from kvorum.guests.config import GuestConfig
+from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.gate import Origin
+from kvorum.guests.running import Running
 from kvorum.ha.daemons.freezer import Pausable
 from kvorum.ha.model import type_of, vmid_of
+from kvorum.ha.status.reports import Outage
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.links import veth
+from kvorum.qemu.disks import ignores_flushes, uses_page_cache
 from kvorum.qemu.host_resources import scope_of
+from kvorum.qemu.io_errors import IoError
 from kvorum.qemu.process import control_groups
-from kvorum.storage import StorageEntry
+from kvorum.storage import StorageError, Storages
 
 _REACHING_ARGS = re.compile(r"(?<!\S)--?(drive|blockdev|hd[a-d]|fsdev|virtfs)\b|vfio|vhost-(user|vdpa|scsi)")
 """QEMU's arguments that add a disk, a shared folder, or a device that works outside of QEMU."""
 _REACHING_LINES = ("lxc.net.", "lxc.include", "lxc.namespace.", "lxc.mount.fstab")
+_RETRIES, _RETRIES_S = 5, 300.0
+"""How often QEMU may repeat a failed request in so many seconds. After an outage, SMB fails it once more."""
 
 
 class CannotPause(KvorumError):
@@ -40,8 +52,11 @@ class CannotPause(KvorumError):
 class PausableGuests:
     """Implements ``guest_pause.Guests``."""
 
-    def __init__(self, manager: GuestManager, paths: Paths) -> None:
+    def __init__(self, manager: GuestManager, volumes: ContainerVolumes, paths: Paths) -> None:
         self._manager = manager
+        self._volumes = volumes
+        self._retries: dict[int, list[float]] = {}
+        """When each VM was resumed after a disk's error."""
         self._has_cgroups = paths == Paths.system() and (CGROUPS / "cgroup.controllers").exists()
 
     def describe(self, sid: str, *, is_active: bool) -> Pausable:
@@ -54,8 +69,7 @@ class PausableGuests:
         if not is_active:
             return guest
         self._check_cgroup(vmid)
-        storages = {entry.id: entry for entry in self._manager.storages.config().entries}
-        found = {port for config in self._configs(vmid) for port in ports(config, storages)}
+        found = {port for config in self._configs(vmid) for port in ports(config, self._manager.storages)}
         return msgspec.structs.replace(guest, ports=tuple(sorted(found)))
 
     def _check_cgroup(self, vmid: int) -> None:
@@ -82,6 +96,44 @@ class PausableGuests:
         if config.pending:
             yield config.applied()
 
+    async def repair(self, vmid: int, outage: Outage) -> str:
+        """Deal with a shared disk's error since a pause. Returns what was done, or "".
+
+        An SMB share fails the requests that wait for it. QEMU then pauses the VM, and can repeat them. An
+        NFS 4 server may have ended the node's lease. The kernel then fails each request until the file is
+        opened again, so the guest must restart. Raises ``KvorumError``.
+        """
+        manager, guest = self._manager, self._manager.running(vmid)
+        if guest is None or not (errors := list(self._errors_since(guest, outage))):
+            return ""
+        shared = _shared_disks(guest.config, manager.storages)
+        error = next((each for each in errors if each.key in shared), None)
+        # While the storage is away, a start would fail, and HA would give the guest up.
+        if error is None or await manager.storages.status(shared[error.key]) is None:
+            return ""
+        if (vm := manager.vm(vmid)) is not None and error is vm.io_error and await vm.refresh() != "io-error":
+            return ""  # QEMU may report an error after the guest has gone on
+        if manager.running(vmid) is not guest or manager.gate.pause_of(vmid):
+            return ""
+        retries = [at for at in self._retries.pop(vmid, ()) if clock.now() - at < _RETRIES_S]
+        if guest.status == "io-error" and len(retries) < _RETRIES:
+            self._retries[vmid] = [*retries, clock.now()]
+            await manager.resume(vmid, origin=Origin.HA, skiplock=True)
+            return f"goes on, because its storage answers again ({error.reason})"
+        await manager.stop(vmid, origin=Origin.HA)
+        return f"is restarted, because its disk has not outlasted the pause ({error.reason})"
+
+    def _errors_since(self, guest: Running, outage: Outage) -> Iterator[IoError]:
+        """Yields the disk errors of a guest that has not restarted since the outage. A full disk has none."""
+        if (vm := self._manager.vm(guest.vmid)) is not None and vm.record.running_since < outage.ended_at:
+            errors = filter(None, (vm.io_error, vm.passed_error))
+            yield from (error for error in errors if error.at >= outage.lost_at and not error.is_full)
+        elif isinstance(guest, RunningContainer) and guest.running_since < outage.ended_at:
+            attachment = self._volumes.in_use(guest.vmid)
+            for entry in attachment.record.entries if attachment is not None else ():
+                if entry.device and devices.error_count(entry.device):
+                    yield IoError(key=entry.key, volume=entry.volume, cause="file system error", at=0.0)
+
     def has_remains(self, vmid: int) -> bool:
         """Returns whether a guest has processes or open volumes here, or an operation works on it."""
         return self._manager.running(vmid) is not None or self._manager.gate.busy(vmid) is not None
@@ -91,28 +143,43 @@ class PausableGuests:
         self._manager.notify_change()
 
 
-def ports(config: GuestConfig, storages: Mapping[str, StorageEntry]) -> set[int]:
+def ports(config: GuestConfig, storages: Storages) -> set[int]:
     """Returns the TCP ports of the shared storages that a guest writes to. Raises ``CannotPause``."""
     if key := next(_reaching_settings(config), ""):
         raise CannotPause(f"A pause would not stop what {config.label} does through '{key}'.")
     found = set[int]()
-    for disk in config.disks.values():
-        if disk.volume is None or disk.is_cdrom or is_cloudinit(disk):
-            continue
-        entry = storages.get(disk.volume.storage)
-        if entry is not None and not entry.shared:
-            continue
-        if not (own := _ports_of(entry, storages) if entry is not None else ()):
+    for key, storage in _shared_disks(config, storages).items():
+        try:
+            kind = storages.get(storage)
+            found.update(kind.write_ports())
+        except (StorageError, OSError) as error:
             raise CannotPause(
-                f"A pause would not hold back what {config.label} writes to storage '{disk.volume.storage}'."
+                f"A pause would not hold back what {config.label} writes to storage '{storage}': {error}."
+            ) from None
+        if _misses_errors(config, config.disks[key], waits=kind.capabilities.waits):
+            raise CannotPause(
+                f"{config.label} might not notice that a pause has failed its writes to '{key}' on "
+                f"storage '{storage}'."
             )
-        found.update(own)
     return found
 
 
-def _ports_of(entry: StorageEntry, storages: Mapping[str, StorageEntry]) -> tuple[int, ...]:
-    """Returns the ports whose mute is known to hold back a shared storage's writes; otherwise none."""
-    return ()
+def _misses_errors(config: GuestConfig, disk: Disk, *, waits: bool) -> bool:
+    """Returns whether a guest could go on after a failed write. For ``waits``, see ``Capabilities``."""
+    if waits:  # only lost locks fail a write, and then all later ones and each flush
+        return ignores_flushes(disk)
+    stops = all(disk.options.get(key, "stop") == "stop" for key in ("werror", "rerror"))
+    return isinstance(config, ContainerConfig) or uses_page_cache(disk) or not stops
+
+
+def _shared_disks(config: GuestConfig, storages: Storages) -> dict[str, str]:
+    """Returns the storage of each disk that is not known to be local, by the disk's key."""
+    local = {entry.id for entry in storages.config().entries if not entry.shared}
+    return {
+        key: disk.volume.storage
+        for key, disk in config.disks.items()
+        if disk.volume and disk.volume.storage not in local and not (disk.is_cdrom or is_cloudinit(disk))
+    }
 
 
 def _reaching_settings(config: GuestConfig) -> Iterator[str]:

@@ -211,6 +211,14 @@ class StorageKind(KindDeclaration, ABC):
         """Returns the entries for the list of problems that only this kind knows. Raises ``KvorumError``."""
         return []
 
+    def write_ports(self) -> tuple[int, ...]:
+        """Returns the TCP ports through which all of this node's writes to a shared storage go.
+
+        HA's pause mutes them. Raises ``StorageError`` with a clause if a write might take another way.
+        Asks no server. ``test_pause_on_nas.py`` must prove each kind.
+        """
+        raise StorageError(f"it has the type {self.type}")
+
     async def fragility(self) -> str:
         """Returns why the storage can't spare one of its servers now, or "". Raises ``KvorumError``."""
         return ""

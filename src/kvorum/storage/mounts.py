@@ -185,6 +185,22 @@ class Mounts:
         mounted = self._find(mount.path)
         return mounted.options if mounted is not None else None
 
+    def all_options(self, mount: Mount) -> set[str]:
+        """Returns each option with which this node reaches a storage's files, now or after the next mount.
+
+        The result has ``pnfs`` if the server offers that. Raises ``StorageError`` with a clause if the
+        options are unknown. Unlike the other methods, this one never waits for a server.
+        """
+        found = [each for each in mount_table.read(self._table) if Path(each.path).is_relative_to(mount.path)]
+        record = _read_record(self._record_path(mount))  # the kernel does not show an SMB server's port
+        if record is None or str(mount.path) not in (each.path for each in found):
+            raise StorageError("Kvorum has not mounted it")
+        if other := next((each for each in found if each.type not in mount.types), None):
+            raise StorageError(f"'{other.path}' is another file system")
+        options = {*mount.options.split(","), *record.options.split(",")}.union(*(m.options for m in found))
+        with_nfs4 = {each.path for each in found if each.type == "nfs4"}
+        return options | {"pnfs"} if with_nfs4 and with_nfs4 & mount_table.with_pnfs(self._table) else options
+
     def release(self, needed: Collection[tuple[str, str]]) -> None:
         """Unmount the storages that are no longer needed.
 

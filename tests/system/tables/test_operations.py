@@ -518,6 +518,7 @@ WAYS = [
     Way(by(BULK, K.SUSPEND), "running", api("POST", "/nodes/NODE/suspendall", vms=100)),
     Way(by(USER, K.RESUME), "paused", api("POST", "status/resume")),
     Way(by(BULK, K.RESUME), "paused", api("POST", f"{CLUSTER}/start", vms=100)),
+    Way(by(HA, K.RESUME), "paused", lambda guest: guest.manager.resume(100, origin=HA)),
     Way(by(RECOVERY, K.UNFREEZE), "paused", unfreeze),
     Way(by(RECOVERY, K.REPLUG), "running", replug),
     Way(by(USER, K.CONFIGURE), "running", api("PUT", "config", description="notes")),
@@ -600,7 +601,7 @@ FOR_CONTAINERS = {
 }
 NEVER_ASKED_OF_CONTAINERS = {
     (K.UNFREEZE, RECOVERY), (K.BREAK_DISK_LOCKS, USER), (K.RESUME, BACKUP), (K.RESTORE, BACKUP),
-    *by(REPLICATION, K.CREATE, *TEST_VM),
+    (K.RESUME, HA), *by(REPLICATION, K.CREATE, *TEST_VM),
 }  # fmt: skip
 CONTAINER_PAIRS = {pair for pair in ALL_PAIRS if pair[0] in OF_CONTAINERS} - NEVER_ASKED_OF_CONTAINERS
 VM_WAYS = [way for way in WAYS if way.passes[0] in PAIRS]

@@ -158,6 +158,15 @@ async def test_a_paused_guest_goes_on_only_with_a_lease_and_the_stores_acknowled
     assert re.fullmatch(r"HA: vm:100 was paused, because n1 had no majority for \d+ s\. It goes on", line)
 
 
+async def test_a_resumed_guest_whose_shared_disk_has_failed_is_restarted(node: Node) -> None:
+    node.world.cgroups.ports, node.world.cgroups.broken = (2049,), {100}
+    await node.pauses()
+    assert (node.muted, node.world.guests.starts) == ([2049], 1)
+    node.connect(True)
+    await until(lambda: node.world.guests.starts == 2)
+    assert node.world.log[-1] == "HA: vm:100 is restarted" and not node.muted
+
+
 async def test_a_guest_that_somebody_thaws_is_frozen_again(node: Node) -> None:
     await node.pauses()
     (node.cgroup / "cgroup.freeze").write_text("0")

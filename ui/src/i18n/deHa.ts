@@ -17,7 +17,7 @@ export const deHa: Shape<typeof enHa> = {
       "Derzeit koordiniert kein Knoten HA: Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     enable: "Führen Sie dies auf jedem Knoten aus, auf dem VMs unter HA laufen sollen:",
     enableText:
-      "Verliert ein Knoten das Quorum, pausiert er seine HA-Gäste. Kann er das nicht, etwa bei gemeinsamem Storage, startet er neu.",
+      "Verliert ein Knoten das Quorum, pausiert er seine HA-Gäste. Kann er das nicht, etwa bei iSCSI oder Ceph, startet er neu.",
     enableOn: (nodes) => `HA auf ${nodes} aktivieren`,
     group: "Knoten",
     groupText: "Die Knoten, auf denen die VM laufen darf. Lassen Sie einen weg, bekommt die VM eine Regel.",

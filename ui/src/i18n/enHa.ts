@@ -14,7 +14,7 @@ export const enHa = {
     noMaster: "No node coordinates HA at the moment: no VM is restarted when its node fails.",
     enable: "Run this on every node that should run VMs under HA:",
     enableText:
-      "A node that loses quorum pauses its HA guests. If it can't, as with a shared storage, it restarts.",
+      "A node that loses quorum pauses its HA guests. If it can't, as with iSCSI or Ceph, it restarts.",
     enableOn: (nodes: string) => `Enable HA on ${nodes}`,
     group: "Nodes",
     groupText: "The nodes that may run the VM. If you leave one out, the VM gets a rule.",

@@ -104,7 +104,9 @@ class Kind(Enum):
     """The first half of a reboot. A ``START`` follows."""
     RESET = Rules("reset", disks=Disks.NOTHING, needs_quorum=False, queues=True, types=_VM)
     SUSPEND = Rules("suspend", _USERS, Disks.NOTHING, needs_quorum=False, queues=True)
-    RESUME = Rules("resume", (*_USERS, Origin.BACKUP), Disks.NOTHING, needs_quorum=False, queues=True)
+    RESUME = Rules(
+        "resume", (*_USERS, Origin.HA, Origin.BACKUP), Disks.NOTHING, needs_quorum=False, queues=True
+    )
     HIBERNATE = Rules("suspend to disk", _USERS, types=_VM)
     MIGRATE = Rules("migrate", (*_USERS, Origin.HA))
 

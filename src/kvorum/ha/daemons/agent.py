@@ -252,6 +252,8 @@ class GuestAgent(Participant):
             jobs = self._in_start_order(jobs)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
                 self._start_job(job, resources)
+        if self._outage and needed and self._has_grant() and not self._is_going_down():
+            self._pause.repair_resumed(self._outage, status, self._cluster_log)
         here = {sid for sid, entry in status.resources.items() if entry.node == self._store.node}
         self._failed = {sid: failed for sid, failed in self._failed.items() if sid in here}
         managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}

@@ -1,7 +1,7 @@
 """Does pvedaemon's part in the pause of HA guests (see ``fencing.pause``).
 
 It lists the guests for pve-ha-lrm, which alone freezes and thaws them. It keeps operations away from a paused
-guest, and deletes the marks of takeovers.
+guest, deletes the marks of takeovers, and has resumed guests repaired.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Protocol
 
@@ -24,7 +24,8 @@ from kvorum.ha.daemons import taken
 from kvorum.ha.daemons.freezer import Pausable, is_node_paused, read_paused
 from kvorum.ha.daemons.pausing import Pausables
 from kvorum.ha.model import ManagerStatus, State, label_of, vmid_of
-from kvorum.store import Delete, Expect, Store
+from kvorum.ha.status.reports import Outage
+from kvorum.store import Delete, Expect, Severity, Store
 from kvorum.store.node_versions import node_versions
 
 _OFF = frozenset({State.STOPPED, State.FREEZE, State.ERROR})
@@ -39,6 +40,9 @@ class Guests(Protocol):
 
         Raises ``KvorumError`` with a sentence if a pause would not contain an active guest.
         """
+
+    async def repair(self, vmid: int, outage: Outage) -> str:
+        """Resume or stop a guest whose shared disk has failed since a pause. Returns what was done, or ""."""
 
     def has_remains(self, vmid: int) -> bool:
         """Returns whether a guest has processes or open volumes here, or an operation works on it."""
@@ -55,6 +59,7 @@ class GuestPause(Participant):
         self._paths = paths
         self._guests = guests
         self._deleting: asyncio.Task[None] | None = None
+        self._repairs: dict[str, asyncio.Task[None]] = {}
 
     def listed(self, status: ManagerStatus, running: Collection[str], version: int) -> Pausables:
         """Returns the list for pve-ha-lrm. ``running`` has the ids of all guests that run here."""
@@ -82,6 +87,22 @@ class GuestPause(Participant):
     def announce(self) -> None:
         """Show that guests have been paused or resumed."""
         self._guests.notify_change()
+
+    def repair_resumed(
+        self, outage: Outage, status: ManagerStatus, log: Callable[[str, Severity], None]
+    ) -> None:
+        """Begin to repair each guest that a pause has left with a failed disk, if HA would restart it."""
+
+        async def repair(sid: str) -> None:
+            with contextlib.suppress(KvorumError):  # the agent's next step tries again
+                if done := await self._guests.repair(vmid_of(sid), outage):
+                    log(f"HA: {sid} {done}", Severity.WARNING)
+
+        self._repairs = {sid: task for sid, task in self._repairs.items() if not task.done()}
+        for sid in set(outage.resumed) - self._repairs.keys():
+            entry = status.resources.get(sid)
+            if entry is not None and (entry.node, entry.state) == (self._store.node, State.STARTED):
+                self._repairs[sid] = asyncio.create_task(repair(sid), name=f"HA: repair {sid}")
 
     def tidy_marks(self, busy: Collection[str]) -> bool:
         """Begin to delete the marks that have done their work. Returns whether this node has any marks.

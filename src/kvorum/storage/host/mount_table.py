@@ -42,6 +42,17 @@ def read(table: Path = TABLE) -> Iterator[Mounted]:
         yield Mounted(path, kind, device, options, is_writable, source, unescaped(fields[3]))
 
 
+def with_pnfs(table: Path = TABLE) -> set[str]:
+    """Returns the mount points whose NFS server may send the client elsewhere for data (RFC 8881, 12)."""
+    found, path = set(), ""
+    for line in os.fsdecode(table.with_name("mountstats").read_bytes()).split("\n"):
+        if line.startswith("device "):
+            path = unescaped(line.split(" ")[4])
+        elif ",pnfs=" in line and ",pnfs=not configured" not in line:
+            found.add(path)
+    return found
+
+
 def unescaped(field: str) -> str:
     """Returns a path that the mount table or fstab(5) has written with octal escapes."""
     return _OCTAL.sub(lambda match: chr(int(match[1], 8)), field)

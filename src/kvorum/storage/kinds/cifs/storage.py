@@ -36,6 +36,10 @@ DISK_OPTIONS = ("nobrl", "nolease")
 Without ``nobrl``, QEMU's locks reach the server, which then refuses QEMU's own writes to the locked bytes.
 Without ``nolease``, the server lets other nodes wait for a dead node before they may open its disks.
 """
+_PORTS = (139, 445)
+"""The client tries both, unless the option ``port`` names one (mount.cifs(8))."""
+_OTHER_WAYS = re.compile(r"rdma|multichannel|max_channels=(?!1$).*|port=(?!(0|139|445)$).*")
+"""The options with which writes may avoid these TCP ports."""
 _LOGIN = ("server", "username", "password", "domain")
 _CREDENTIALS = frozenset((
     "credentials", "cred", "username", "user", "password", "pass", "password2", "domain", "dom", "workgroup",
@@ -129,6 +133,10 @@ class CifsStorage(NetworkStorage):
         in_use = await self._options_under_disks()
         missing = ",".join(option for option in DISK_OPTIONS if in_use is not None and option not in in_use)
         return [_unsafe_smb(node, self.id, missing)] if missing else []
+
+    def write_ports(self) -> tuple[int, ...]:
+        self._check_way(_OTHER_WAYS)
+        return _PORTS
 
     @property
     def mount(self) -> Mount:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
+import socket
 import time
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
@@ -80,6 +82,15 @@ class NetworkStorage(DirectoryStorage):
         if not self.entry.holds_disks:
             return None
         return await asyncio.to_thread(self._mounts.options_in_use, self.mount)
+
+    def _check_way(self, other_ways: re.Pattern[str]) -> None:
+        """Raise as ``write_ports`` does if a mount option matches, or if the server is this node."""
+        for option in sorted(self._mounts.all_options(self.mount)):
+            if other_ways.fullmatch(option):
+                raise StorageError(f"it is mounted with {option}")
+            # The kernel may then write to the exported files without a packet (NFS LOCALIO).
+            if option.startswith("addr=") and _is_own_address(option.removeprefix("addr=")):
+                raise StorageError("this node is its server")
 
     async def activate(self) -> None:
         await self._check()
@@ -254,6 +265,16 @@ class NetworkStorage(DirectoryStorage):
 
         await clock.sleep(CHECK_EVERY_S)
         return await until(failure, every_s=CHECK_EVERY_S)
+
+
+def _is_own_address(address: str) -> bool:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.bind(socket.getaddrinfo(address, 0, family, flags=socket.AI_NUMERICHOST)[0][4])
+    except OSError:
+        return False
+    return True
 
 
 def _run_blocking(work: Coroutine[Any, Any, T]) -> T:

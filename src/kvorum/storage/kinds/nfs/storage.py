@@ -21,6 +21,9 @@ UNSAFE_OPTIONS = ("local_lock=all", "local_lock=posix", "soft", "softerr")
 With the first two, other nodes don't see a guest's locks; ``nolock`` shows as ``local_lock=all``. With the
 others, a write fails if the server is slow, which can corrupt data silently.
 """
+_PORT = 2049
+_OTHER_WAYS = re.compile(rf"udp|rdma|proto=(?!tcp6?$).*|port=(?!(0|{_PORT})$).*|pnfs|soft|softerr")
+"""The options with which writes avoid the TCP port, or fail while it is muted."""
 
 NFS_MOUNT_UNSAFE = ProblemType(
     "nfs-mount-unsafe",
@@ -69,6 +72,10 @@ class NfsStorage(NetworkStorage):
         in_use = await self._options_under_disks() or ()
         unsafe = ",".join(option for option in UNSAFE_OPTIONS if option in in_use)
         return [_unsafe_nfs(node, self.id, unsafe)] if unsafe else []
+
+    def write_ports(self) -> tuple[int, ...]:
+        self._check_way(_OTHER_WAYS)
+        return (_PORT,)
 
     @property
     def mount(self) -> Mount:
