@@ -45,6 +45,8 @@ STORAGES = {
 }
 FORGETFUL = "nfs41"
 """The storage whose server drops the node's locks, as a server may when a lease has ended."""
+UNFROZEN = 104
+"""A VM on SMB that is only muted, so that its request is sure to fail. A frozen one's fails only at times."""
 ON_SERVER = Path("/srv/nas")
 GROUP = Cgroup(CGROUPS / "paused")
 OLD, LATE, NEW = 1, 2, 3
@@ -185,7 +187,7 @@ def drop_locks() -> None:
 
 
 async def outage(node: Node, volumes: ContainerVolumes, length_s: float) -> None:
-    vms = {"nfs3": 100, FORGETFUL: 101, "nfs42": 102, "smb": 103}
+    vms = [("nfs3", 100), (FORGETFUL, 101), ("nfs42", 102), ("smb", 103), ("smb", UNFROZEN)]
     containers = {"nfs3": 200, FORGETFUL: 201, "nfs42": 202}
     manager, muted = node.manager, set[int]()
     guests = PausableGuests(manager, volumes, node.paths)
@@ -194,19 +196,19 @@ async def outage(node: Node, volumes: ContainerVolumes, length_s: float) -> None
         config = ContainerConfig.parse(vmid, f"rootfs: {volume}\nunprivileged: 1\n")
         await volumes.attach(config, print)
         muted |= ports(config, node.storages)
-    for storage, vmid in vms.items():
+    for storage, vmid in vms:
         await start_counting(node, storage, vmid)
         muted |= ports(manager.registry.config(vmid), node.storages)
-    for vmid in vms.values():
+    for _, vmid in vms:
         await manager.resume(vmid)
-    pids = {vmid: manager.require_qemu(vmid).process.pid for vmid in vms.values()}
+    pids = {vmid: manager.require_qemu(vmid).process.pid for _, vmid in vms}
     passed("the guests write")
 
     lost_at = int(time.time())
     set_cable("down")
     syncs = {storage: write_into(volumes, vmid) for storage, vmid in containers.items()}
     await asyncio.sleep(8.0)
-    await node.pause(pids.values(), muted)
+    await node.pause([pid for vmid, pid in pids.items() if vmid != UNFROZEN], muted)
     await asyncio.sleep(length_s)
     drop_locks()
     set_cable("up")
@@ -224,6 +226,7 @@ async def outage(node: Node, volumes: ContainerVolumes, length_s: float) -> None
         await writing
         vm = manager.require_qemu(vmid)
         assert (vm.process.pid != pids[vmid]) == (storage == FORGETFUL), (storage, repairs)
+        assert repairs or vmid != UNFROZEN
         assert vm.passed_error is None and not await guests.repair(vmid, ended)
         dump = {"command-line": counting_guest.dump_command(1)}
         report = counting_guest.parse_dump(await vm.monitor.execute("human-monitor-command", dump))
@@ -231,7 +234,7 @@ async def outage(node: Node, volumes: ContainerVolumes, length_s: float) -> None
         passed(f"{storage}: the VM writes again after {time.monotonic() - since:.0f} s {repairs}")
         await manager.suspend(vmid)
 
-    await asyncio.gather(*(recover(*each) for each in vms.items()))
+    await asyncio.gather(*(recover(*each) for each in vms))
     await until(lambda: all(process.poll() is not None for process in syncs.values()))
     for storage, vmid in containers.items():
         again = write_into(volumes, vmid)
