@@ -3,6 +3,7 @@
 import subprocess
 import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import plain_containers
 import pytest
@@ -18,9 +19,10 @@ from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle import power as lifecycle
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.replication.copies import listing
+from kvorum.replication.copies.clone import copy_volume
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.replication.transfer.source import Sender
-from kvorum.storage import identities
+from kvorum.storage import Storages, identities
 
 # ruff: noqa: F811
 RAW = "local:0.001,format=raw"
@@ -485,3 +487,16 @@ async def test_no_other_container_mounts_the_raw_volume_of_a_kept_state(cluster)
     await cluster.run("POST", "/nodes/n1/lxc", other)
     with pytest.raises(KvorumError, match="only copy of snapshot 'undo-"):
         await cluster.call("PUT", "/nodes/n1/lxc/201/config", mount)
+
+
+async def test_a_state_is_copied_whole_from_a_volume_that_has_gone_back_to_a_smaller_size(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL)
+    await snapshot(nodes, "small")
+    await nodes.run("PUT", f"{nodes.vm(100)}/resize", {"disk": "scsi0", "size": "+4M"})
+    await snapshot(nodes, "large")
+    disk = nodes.config(100).disks["scsi0"]
+    await nodes.run("POST", f"{nodes.vm(100)}/snapshot/small/rollback")
+    storages = nodes["n1"].service(Storages)
+    copy = await copy_volume(storages, "scsi0", disk.volume, "large", 101, Mock(), Mock())
+    assert await storages.of(copy).size(copy) == disk.size_bytes

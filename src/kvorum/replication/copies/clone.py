@@ -24,6 +24,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import TaskLog
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone import plan
+from kvorum.operations.snapshots.states import open_state
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages
@@ -158,8 +159,17 @@ def cloned(
 
 async def _need(storages: Storages, source: VolumeId, snapshot: str) -> Need:
     kind = storages.of(source)
-    size = await kind.size(source)
+    size = await _size(storages, source, snapshot)
     return await storages.volumes.need_of_copy(source, size, kind, kind.format(source), snapshot or None)
+
+
+async def _size(storages: Storages, source: VolumeId, snapshot: str) -> int:
+    """A volume that has gone back to before it grew is smaller than its later snapshots."""
+    size = await storages.of(source).size(source)
+    if not snapshot:
+        return size
+    async with open_state(storages, source, snapshot, "a clone") as state:
+        return max(size, await state.size())
 
 
 def own_settings(config: GuestConfig) -> dict[str, str]:
@@ -188,8 +198,9 @@ async def copy_volume(
     """
     kind = storages.of(source)
     format = "raw" if key == "tpmstate0" else kind.format(source)
+    size = await _size(storages, source, snapshot)
     volume = await Allocation.of(kind).allocate(
-        vmid, await kind.size(source), format, name, operation.record_volume, kind.entry.disk_content
+        vmid, size, format, name, operation.record_volume, kind.entry.disk_content
     )
     log.line(f"{key}: copying '{source}' to '{volume}'")
     async with (
