@@ -219,6 +219,18 @@ def test_a_rescue_ends_the_pause_while_another_node_is_between_its_reset_and_its
     assert faults.walk(6143, 600, SHARED).counts["rescued"]
 
 
+@pytest.mark.parametrize(
+    ("seed", "shape"),
+    [
+        pytest.param(26005, Shape(pauses=True, ports=True, nodes=5, guests=6), id="armed with an old place"),
+        pytest.param(26705, Shape(agents=True, virtual=True), id="a suspended manager's fence agent"),
+        pytest.param(32120, Shape(pauses=True, replicas=True), id="a short lease ends in a quiet time"),
+    ],
+)
+def test_rare_walks(seed: int, shape: Shape) -> None:
+    faults.walk(seed, 600, shape)
+
+
 # Each broken rule has a sequence of faults that shows it. With the rule, the sequence does no harm.
 
 

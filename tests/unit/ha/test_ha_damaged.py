@@ -227,3 +227,12 @@ def test_a_guest_does_not_return_to_its_failed_disk_when_its_replica_is_back() -
         guest.nodes["n1"] = Node("n1", mode=mode)
         assert not guest.report(None).takeovers and guest.status.state is state
     assert [takeover.target for takeover in guest.report(Result.OK).takeovers] == ["n2"]
+
+
+def test_a_node_that_lacks_the_guest_does_not_vouch_for_its_watchdog() -> None:
+    guest = Guest(node="n2")
+    guest.record = replace(guest.record, resources={SID: replace(guest.status, seen=False)})
+    guest.report(Result.WRONG_NODE)
+    assert (guest.status.node, guest.status.seen) == ("n2", False)
+    guest.report(Result.OK)
+    assert guest.status.seen

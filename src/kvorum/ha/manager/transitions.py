@@ -58,7 +58,8 @@ RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
 def step(round: Round, sid: str) -> None:
     """Advance a resource by one step, according to its current state."""
     status = round.statuses[sid]
-    if not status.seen and round.result(status) is not None:
+    # A node that does not have the guest can't tell whether a watchdog protects it.
+    if not status.seen and round.result(status) not in (None, Result.WRONG_NODE):
         status = round.amend(sid, seen=True)
     _STEPS[status.state](round, sid, status)
     status = round.statuses[sid]

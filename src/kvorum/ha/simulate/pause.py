@@ -83,6 +83,8 @@ class Pause:
         is_in_time = pause.is_muted_in_time(liveness.lease, world.timing, host.clock())
         self.is_whole = is_in_time or world.shape.replicas
         world.log_event("paused", node=host.name)
+        if host.has_short_times:  # a few late heartbeats end such a lease, without any other fault
+            world.changed_at = world.now
 
     def freeze(self) -> None:
         """Freeze the cgroups that exist."""

@@ -345,7 +345,8 @@ class World:
                 on_end(False)
                 return
             self.check_watchdog(host)
-            if host.power and self._is_healthy(host):
+            # A node that has not noticed yet that it is cut off can't know that it should cancel its agent.
+            if host.power and self._is_healthy(host) and source.name not in self.store.broken:
                 raise Violation(self, f"{name} is switched off without need")
             self.log_event("switched_off", node=name, by=source.name)
             self.power_off(host)
