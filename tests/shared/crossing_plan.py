@@ -68,7 +68,7 @@ OPERATIONS = {
 """The weight of each operation."""
 FAULTS = {
     "cut": 6, "two-cuts": 1, "partition": 3, "daemon": 2, "full": 2, "poweroff": 3, "reboot": 2,
-    "shutdown-all": 2, "freeze": 3,
+    "shutdown-all": 2, "freeze": 3, "outage": 4,
 }  # fmt: skip
 """The weight of each fault."""
 INCIDENTS = ("move-config", "damage", "dying-disk", "system-disk", "keep-replica", "cuts-in-turn", "adopt")

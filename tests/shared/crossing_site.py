@@ -146,6 +146,14 @@ class Site(ABC):
         """Cut a node off from all other machines."""
         raise NotImplementedError
 
+    async def switch_off(self) -> None:
+        """Cut all machines apart."""
+        raise NotImplementedError
+
+    async def switch_on(self, *, but: str) -> None:
+        """Connect all machines again, except one."""
+        raise NotImplementedError
+
     async def freeze(self, node: str) -> None:
         """Stop all processes of a node, but not its watchdog."""
         raise NotImplementedError

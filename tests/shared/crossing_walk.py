@@ -13,8 +13,8 @@ its writes at risk, wherever it strikes: HA either finds every acknowledged writ
 
 A site may have ``CONTAINERS``. After a crash has restarted one, the walk stops it and runs e2fsck.
 
-``crossing_plan`` makes the choices, ``crossing_operations`` and ``crossing_incidents`` carry them out,
-``crossing_remedies`` follows messages, and ``crossing_judge`` judges.
+``crossing_plan`` makes the choices, ``crossing_operations``, ``crossing_outages`` and ``crossing_incidents``
+carry them out, ``crossing_remedies`` follows messages, and ``crossing_judge`` judges.
 A ``Site`` is the cluster: in one process, or in the lab.
 """
 
@@ -32,6 +32,7 @@ import traceback
 from collections import Counter, defaultdict
 from collections.abc import Collection
 from dataclasses import replace
+from functools import partial
 
 import counting_container
 import pytest
@@ -49,6 +50,7 @@ from crossing_judge import (
     renamed_disks,
 )
 from crossing_operations import Administrator, volume_of
+from crossing_outages import Outages
 from crossing_plan import HOMEBOUND, SHARED_CONTAINER, SYNCHRONOUS, UNMANAGED, Guest, Round, Step, label
 from crossing_plan import incidents as planned_incidents
 from crossing_plan import rounds as planned_rounds
@@ -76,6 +78,7 @@ class Walk:
         self._administrator = Administrator(self._api, self._judge)
         self._remedies = Remedies(self._api, self._judge, self._note)
         self._incidents = Incidents(self._api, self._judge, self._administrator, self._remedies, self._note)
+        self._outages = Outages(self._api, self._judge, self._note)
         self._copies: dict[int, list[Row]] = {}
         self._hosts = defaultdict[int, set[str]](set)
         """The nodes that each guest has been on since its copies were last compared."""
@@ -162,6 +165,9 @@ class Walk:
         self._counts["rounds"] += 1
         self._note(f"round {self._counts['rounds']}: {', '.join(map(str, round.operations))}")
         await asyncio.gather(*map(self._rotate_snapshots, self._site.guests))
+        if round.fault and round.fault.name in ("partition", "outage") and round.fault.dice % 4:
+            await self._outages.stop_shared_guests(round.operations)
+            await self._settle()
         await self._until_in_sync()
         resets, jobs = self._site.resets(), await self._api.jobs()
         lead_s = (round.interrupt or 0) * self._site.operation_s
@@ -179,6 +185,7 @@ class Walk:
             self._administrator.knows_counts = round.fault is None
             may_reset = await self._inject(round.fault, busy, jobs) if round.fault else ()
             await self._site.recover()
+            self._counts["guests kept in a fault of the network"] += await self._outages.check_kept()
             await asyncio.gather(*operations)
         renamed = [step.guest.vmid for step in round.operations if step.name in _RENAMING]
         await self._recover(renamed, resume=round.fault is not None and round.fault.name == "full")
@@ -353,6 +360,11 @@ class Walk:
         if kind == "shutdown-all":
             await self._shut_down_all(rng)
             return ()
+        moving = {*busy, *await self._about_to_move()}
+        if kind == "outage":
+            self._note_boots_of_containers()
+            at_risk = partial(self._risk_by_status, jobs=[*old_jobs, *await self._api.jobs()])
+            return await self._outages.inject(node, rng, moving, at_risk)
         jobs = await self._api.jobs() if fault.guest.is_sync else []
         job = next((job for job in jobs if job["guest"] == fault.guest.vmid), {})
         hits_target = bool(job) and rng.random() < _AT_THE_TARGET.get(kind, 0.3)
@@ -364,6 +376,7 @@ class Walk:
         if kind == "two-cuts":
             first = site.quorum_device or rng.choice([other for other in site.nodes if other != node])
             return await self._cut_two(first, node, old_jobs)
+        pauses = kind == "partition" and await self._outages.outlasts_partition(node, moving)
         promise, usable = await self._read_outlook(kind, node, busy, old_jobs)
         is_brief = kind in _CRASHES and rng.random() < 0.2
         if is_brief:
@@ -375,7 +388,10 @@ class Walk:
         await self._fault(kind, node, promise, daemon=daemon, is_brief=is_brief)
         if kind == "cut" and not is_brief and usable and UNMANAGED.vmid not in busy:
             await self._take_over(node, usable, rng)
-        return [node, *promise.resets] if kind in ("partition", "freeze") else promise.resets
+        return [node, *promise.resets] if kind in ("partition", "freeze") and not pauses else promise.resets
+
+    def _note_boots_of_containers(self) -> None:
+        self._unchecked = {each: self._judge.boots(each.vmid) for each in self._containers} | self._unchecked
 
     async def _fault(
         self, kind: str, node: str, promise: Promise, *, daemon: str = "", is_brief: bool = False
@@ -385,7 +401,7 @@ class Walk:
         self._api.away.add(node)
         self._note(f"FAULT {kind} {node} {daemon}{'(brief)' * is_brief}; {promise}")
         if kind in (*_CRASHES, "full"):
-            self._unchecked = {guest: boots[guest.vmid] for guest in self._containers} | self._unchecked
+            self._note_boots_of_containers()
         match kind:
             case "cut":
                 await site.cut(node)
@@ -414,7 +430,10 @@ class Walk:
             now = outcome()
             return [*map(str, promise.starts.keys() - now.starts), *(set(promise.resets) - set(now.resets))]
 
-        await asyncio.sleep(site.operation_s if is_brief or kind in ("daemon", "reboot") else site.failover_s)
+        length_s = site.operation_s if is_brief or kind in ("daemon", "reboot") else site.failover_s
+        if is_brief and kind == "partition":  # the node may return while it pauses, or while HA takes over
+            length_s = random.Random(f"{self._seed} {self._counts['rounds']}").uniform(0, site.failover_s)
+        await asyncio.sleep(length_s)
         with contextlib.suppress(Stuck):  # the judge says what is missing
             await self._api.until_none(awaited)
         judge.find(*broken_promises(promise, outcome()))

@@ -2,7 +2,8 @@
 
 KVORUM_WALK_SECONDS sets how long the walk begins new rounds, and KVORUM_WALK_SEED sets its seed. With
 KVORUM_SOAK, a walk takes 20 minutes and has a random seed and an incident after each round.
-KVORUM_WALK_INCIDENTS names the kinds of incidents, with commas between. Only two nodes with a QDevice adopt.
+KVORUM_WALK_FAULTS and KVORUM_WALK_INCIDENTS name the kinds of faults and incidents, with commas between.
+Only two nodes with a QDevice adopt.
 KVORUM_SOAK also adds the synchronous guest, two containers, and frozen nodes.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import math
 import os
@@ -40,9 +42,10 @@ from kvorum.lab.plan import Plan
 from kvorum.server.peers import form_fields
 
 SECONDS = float(os.environ.get("KVORUM_WALK_SECONDS") or (1200 if SOAK else 180))
-SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(10**6) if SOAK else 50))
+SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(10**6) if SOAK else 132))
 """The default seed has five kinds of faults in its first five rounds."""
 WANTED = os.environ.get("KVORUM_WALK_INCIDENTS", ",".join(INCIDENTS) if SOAK else "").split(",")
+WANTED_FAULTS = os.environ.get("KVORUM_WALK_FAULTS", ",".join(FAULTS)).split(",")
 LOCAL_MIB = (768 if SOAK else 512) * math.ceil(SECONDS / 1200)
 """Each failover leaves a last state, and the walk removes them only at its end."""
 _BALLAST = "var/lib/vz/ballast"
@@ -55,7 +58,7 @@ class LabSite(Site):
     """A lab's cluster. The walk calls its API over HTTPS, which costs less than starting commands."""
 
     guests = (*GUESTS, SYNCHRONOUS, *CONTAINERS) if SOAK else GUESTS
-    faults = FAULTS.keys() - (set() if SOAK else {"freeze"})
+    faults = (FAULTS.keys() & WANTED_FAULTS) - (set() if SOAK else {"freeze"})
     daemons = ("pvedaemon", "pvedaemon", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
     shared_on_nodes, schedule = Path(SHARED_MOUNT), "*:*:0/20"
     poll_s, operation_s, failover_s = 1.0, 3.0, Timing().fenced + 4
@@ -154,6 +157,14 @@ class LabSite(Site):
     async def partition(self, node: str) -> None:
         others = ",".join(name for name in self._lab.states() if name != node)
         await asyncio.to_thread(self._lab.partition, f"{node}|{others}")
+
+    async def switch_off(self) -> None:
+        for first, second in itertools.combinations(self._lab.states(), 2):
+            self._lab.partition(f"{first}|{second}")
+
+    async def switch_on(self, *, but: str) -> None:
+        self._lab.heal()
+        await self.partition(but)
 
     async def kill_daemon(self, node: str, daemon: str) -> None:
         await self._run(node, "systemctl", "kill", "--kill-whom=main", "--signal=KILL", daemon)
