@@ -37,7 +37,7 @@ MEMORY_BYTES = 16 << 30
 """The limit for the address space of data. It counts the stacks of all threads and coroutines in full."""
 INSTALLATION: tuple[Path, ...] = ()
 """The folders of a QEMU that is not installed below /usr."""
-_ENDING = Ending(SIGTERM, 30.0, patience_s=None)
+GRACE_S = 30.0
 """qemu-storage-daemon closes its images at SIGTERM. Nobody else may open them before its end."""
 SNAPSHOT_S = 110.0
 """The deadline for a command of ``take_snapshot`` or ``delete_snapshot``."""
@@ -177,6 +177,7 @@ async def serving(
     credentials: str = "",
     control: socket.socket | None = None,
     bitmaps: Mapping[str, tuple[str, str]] = MappingProxyType({}),
+    grace_s: float = GRACE_S,
 ) -> AsyncIterator[None]:
     """Run a qemu-storage-daemon that exports block nodes over NBD until the ``with`` block ends.
 
@@ -186,6 +187,7 @@ async def serving(
     - ``credentials`` is the id of the TLS credentials that clients need.
     - ``control`` is one end of a socket pair for QMP commands.
     - ``bitmaps`` maps exports to the block node and the name of a dirty bitmap that goes with them.
+    - ``grace_s`` is how long the daemon may take to end before it is killed.
 
     The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
     raises ``GuestError``, the program's output is added to that error.
@@ -201,11 +203,12 @@ async def serving(
     line = arguments(server.fileno(), nodes, exports, objects, credentials, monitor)
     inherited = [server] if control is None else [server, control]
     start = await command(nodes, objects, _DIE_WITH_PARENT)
+    ending = Ending(SIGTERM, grace_s, patience_s=None)
     with tempfile.TemporaryFile() as output:
         descriptors = [passed_socket.fileno() for passed_socket in inherited]
         try:
             process = Process(
-                [*start, *line], pass_fds=descriptors, stdout=output, stderr=output, ending=_ENDING
+                [*start, *line], pass_fds=descriptors, stdout=output, stderr=output, ending=ending
             )
         except OSError as error:
             raise GuestError(f"'{PROGRAM}' can't be run: {error.strerror}") from error

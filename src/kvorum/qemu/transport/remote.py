@@ -18,6 +18,8 @@ from kvorum.qemu.transport.serving import Endpoint
 
 KEEP_OPEN_S = 20.0
 """How long a connection stays open after a run, so that the next run need not start a new process."""
+GRACE_S = 2.0
+"""How long the helper of such a connection may take to end. It has no data, but waits for a silent node."""
 
 
 @contextlib.asynccontextmanager
@@ -29,6 +31,7 @@ async def connect_nbd(
     *,
     read_only: bool = False,
     export: Callable[[str], str] = str,
+    grace_s: float = storage_daemon.GRACE_S,
 ) -> AsyncIterator[Path]:
     """Connect to another node's NBD server, and yield a local Unix socket that gives access to its disks.
 
@@ -57,7 +60,9 @@ async def connect_nbd(
             }
             for key in keys
         }
-        await stack.enter_async_context(storage_daemon.serving(server, nodes, objects=objects))
+        await stack.enter_async_context(
+            storage_daemon.serving(server, nodes, objects=objects, grace_s=grace_s)
+        )
         yield path
 
 
@@ -101,7 +106,7 @@ class Connections:
                 await self._close(job)
                 stack = contextlib.AsyncExitStack()
                 path = await stack.enter_async_context(
-                    connect_nbd(endpoint, self._folder, job, endpoint.disks)
+                    connect_nbd(endpoint, self._folder, job, endpoint.disks, grace_s=GRACE_S)
                 )
                 connection = self._open[job] = _Connection(endpoint, path, stack)
         try:
@@ -115,10 +120,13 @@ class Connections:
 
     async def close(self) -> None:
         """Close all connections."""
-        for job in list(self._open):
+
+        async def close(job: str) -> None:
             async with self._locks[job]:
                 self._cancel_delayed_close(job)
                 await self._close(job)
+
+        await asyncio.gather(*map(close, list(self._open)))
 
     def _cancel_delayed_close(self, job: str) -> _Connection | None:
         """Cancel the delayed closing of a job's connection, and return the connection.
