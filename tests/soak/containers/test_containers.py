@@ -158,6 +158,7 @@ def test_a_crash_is_reported_also_if_pvedaemon_was_away(cluster: Cluster, busybo
     back = "systemctl start pvedaemon"
     ends = {
         f"lxc-stop -n {busybox.vmid}": 0,
+        f"systemctl stop pve-container-{busybox.vmid}": 0,
         kill(busybox.vmid, "init"): 1,
         kill(busybox.vmid, "monitor"): 2,
         away(kill(busybox.vmid, "init"), busybox.vmid, back): 3,

@@ -14,6 +14,7 @@ from kvorum.container.start_checks import first_process
 from kvorum.core.cgroup import CGROUPS, Cgroup
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError, StartFailed
+from kvorum.core.paths import Paths
 from kvorum.core.small_files import text_in
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.qemu.host_resources import HOST_UNIT
@@ -28,6 +29,7 @@ SLICE = "lxc.slice"
 START_S = 120.0
 COMMAND_S = 30.0
 _SHUTDOWN_S = 60
+_STOPPER = "stop"
 _TASKS_SHARE = 1 / 3
 """The share of the node's processes and threads that one container may have, as for a user who logs in."""
 _OPEN_FILES = 524_288
@@ -93,12 +95,11 @@ class Unit:
         """
         files, failure = self._files, ""
         files.write(files.log, "")
-        stop = ["/usr/bin/lxc-stop", "--name", str(files.vmid), "--timeout", str(_SHUTDOWN_S), "--quiet"]
+        await self.stop_beside(_STOPPER)  # that of the previous run would stop this one
         properties: Properties = {
             "Description": ("s", f"{config.label} ({config.name})"),
             "Type": ("s", "notify"),
             "NotifyAccess": ("s", "all"),
-            "ExecStop": ("a(sasb)", [[stop[0], stop, True]]),
             "StandardOutput": ("s", "null"),
             "StandardError": ("s", "null"),  # a container without a console inherits both
             "Delegate": ("b", True),
@@ -117,6 +118,7 @@ class Unit:
             files.write(files.held, "")
         try:
             await self._start(self.name, start_command(files, config, wrapper), properties)
+            await self._add_stopper(config)
             if prepare and (pid := text_in(files.held).strip()):
                 await prepare(int(pid))
             files.held.unlink(missing_ok=True)
@@ -126,12 +128,37 @@ class Unit:
         except KvorumError as error:
             failure = str(error)
         await self.remove()
+        # It may have come after the container's end. Not in ``remove``, where a host's shutdown would wait.
+        await self.stop_beside(_STOPPER)
         text = text_in(files.log)
         if not log.has_started(text):
             raise _failure(config, log.reason(text) or failure or "LXC gives no reason")
         if crash := log.crash(text):
             raise _failure(config, f"{crash}; 'pct logs {config.vmid}' shows its output")
         return 0
+
+    async def _add_stopper(self, config: ContainerConfig) -> None:
+        """Let ``systemctl stop`` shut the container down, or kill it if HA has paused it.
+
+        The container's own unit must have no ExecStop. systemd waits until such a command executes, so it
+        would hang as a whole while HA has frozen the unit's cgroup.
+        """
+        vmid = self._files.vmid
+        script = (
+            f"if [ -e {Paths.system().ha_pause(vmid)} ]; then echo 1 >{self.cgroup.path}/cgroup.kill; "
+            f"else exec /usr/bin/lxc-stop --name {vmid} --timeout {_SHUTDOWN_S} --quiet; fi"
+        )
+        properties: Properties = {
+            "Description": ("s", f"Shutdown of {config.label}"),
+            "Type": ("s", "oneshot"),
+            "RemainAfterExit": ("b", True),
+            "ExecStop": ("a(sasb)", [["/bin/sh", ["/bin/sh", "-c", script], True]]),
+            "StandardError": ("s", "null"),
+            "StopPropagatedFrom": ("as", [self.name]),  # BindsTo would start a container that has just ended
+            "After": ("as", [self.name]),
+            "Before": ("as", [HOST_UNIT]),
+        }
+        await self._start(self._beside(_STOPPER), (), properties)
 
     async def start_beside(self, name: str, description: str, command: Sequence[str]) -> None:
         """Start a helper in a unit of its own, which ends with the container. Raises ``KvorumError``."""
@@ -156,7 +183,7 @@ class Unit:
         from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests
 
         properties: Properties = {
-            "ExecStartEx": ("a(sasas)", [[command[0], list(command), ["no-env-expand"]]]),
+            "ExecStartEx": ("a(sasas)", [[command[0], list(command), ["no-env-expand"]]] if command else []),
             "Slice": ("s", SLICE),
             "CollectMode": ("s", "inactive-or-failed"),
             **own,
