@@ -1,7 +1,7 @@
 """Tests that nodes without a majority pause their HA guests, with three nodes and with two and a QDevice.
 
 n1 runs a busy VM with a synchronous replica, a container with a replica, and a VM outside HA. n2 runs a VM
-with a replica. KVORUM_OUTAGE_S sets how long the switch is off.
+with a replica. KVORUM_OUTAGE_S sets how long the switch is off. For that outage, n1 also runs PostgreSQL.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import socket
+import struct
 import time
 from collections.abc import Iterator
 
@@ -18,6 +20,7 @@ from lab_cluster import Cluster
 from lab_containers import GATEWAY, Container, offered
 from lab_fixtures import lab_factory
 from lab_power import DAEMONS, SLOW_S, has_rebooted, powered, resets, run_until_off
+from lab_tools import applications
 from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.lab import templates
@@ -30,6 +33,7 @@ BUSY, OUTSIDE, SECOND, CONTAINER = 890, 891, 892, 8701
 HOMES = {BUSY: "n1", CONTAINER: "n1", SECOND: "n2"}
 """The node of each HA guest."""
 CGROUPS = (f"qemu.slice/{BUSY}.scope", f"lxc.slice/pve-container-{CONTAINER}.service")
+PASSWORD = "only-for-this-test"
 ARE_FROZEN = " && ".join(f"grep -q 'frozen 1' /sys/fs/cgroup/{each}/cgroup.events" for each in CGROUPS)
 
 
@@ -110,6 +114,33 @@ class Home:
         return {row["code"] for row in rows}
 
 
+class Session:
+    """A connection to PostgreSQL."""
+
+    def __init__(self, connection: socket.socket, address: str) -> None:
+        connection.settimeout(60)
+        connection.connect((address, 5432))
+        self._file = connection.makefile("rwb")
+        self._send(b"", "\0\3\0\0user\0postgres\0")
+        self._send(b"p", PASSWORD)
+
+    def sql(self, text: str) -> list[str]:
+        """Returns the rows, which must have one column."""
+        return self._send(b"Q", text)
+
+    def _send(self, kind: bytes, text: str) -> list[str]:
+        self._file.write(kind + struct.pack("!I", len(text) + 5) + text.encode() + b"\0")
+        self._file.flush()
+        rows = []
+        while True:
+            kind, size = struct.unpack("!cI", self._file.read(5))
+            body = self._file.read(size - 4)
+            assert kind != b"E", body
+            rows += [body[6:].decode()] if kind == b"D" else []
+            if kind == b"Z" or (kind == b"R" and any(body)):  # the latter asks for the password
+                return rows
+
+
 @pytest.fixture(scope="module", params=[Plan(3), Plan(2, plain=1)], ids=["three", "qdevice"])
 def formed(request: pytest.FixtureRequest, lab_host: None, tmp_path_factory) -> Iterator[Home]:
     with lab_factory(tmp_path_factory.mktemp("lab")) as make:
@@ -132,6 +163,24 @@ def home(formed: Home) -> Home:
     return formed
 
 
+@pytest.fixture
+def database(home: Home) -> Iterator[Container]:
+    """PostgreSQL in an HA container on n1, with a replica."""
+    cluster, container = home.cluster, Container(home.cluster, CONTAINER - 8599)
+    card = f"name=eth0,bridge=vmbr0,ip={container.address}/24"
+    image = offered(cluster, applications.images() / "postgres_1.tar")
+    volumes = ("--rootfs", "local:0.25", "--mp0", f"local:0.25,mp={applications.DATA}")
+    container.pct("create", image, *volumes, "--net0", card, "--env", f"POSTGRES_PASSWORD={PASSWORD}")
+    cluster.run_ok("n1", "pvesr", "create-local-job", f"{container.vmid}-0", "n2")
+    cluster.run_ok("n1", "ha-manager", "add", container.vmid)
+    cluster.until("n1", f"pct logs {container.vmid} | grep -q 'ready to accept connections'", 240)
+    cluster.until("n1", f"pvesr run {container.vmid}-0", 120)
+    yield container
+    home.lab.heal()
+    cluster.until("n1", f"ha-manager remove ct:{container.vmid}", 120)
+    container.pct("destroy", "--force", "1", "--purge", "1")
+
+
 def test_a_restart_of_corosync_restarts_no_guest(home: Home) -> None:
     before = home.processes()
     home.cluster.run_ok("n1", "systemctl", "restart", "corosync")
@@ -140,8 +189,16 @@ def test_a_restart_of_corosync_restarts_no_guest(home: Home) -> None:
     assert home.processes() == before
 
 
-def test_the_switch_is_off_and_one_port_returns_late_and_all_guests_keep_their_processes(home: Home) -> None:
-    cluster, before = home.cluster, home.processes()
+def test_the_switch_is_off_and_one_port_returns_late_and_all_guests_keep_their_processes(
+    home: Home, database: Container, request: pytest.FixtureRequest
+) -> None:
+    def connect() -> Session:
+        request.addfinalizer((connection := home.lab.socket()).close)
+        return Session(connection, database.address)
+
+    cluster, before, client = home.cluster, home.processes(), connect()
+    client.sql("create table rows as select generate_series(1, 1000) id")
+    client.sql("begin; insert into rows values (1001)")
     assert home.container.answers()
     home.switch_off()
     ends_at = time.monotonic() + OUTAGE_S
@@ -149,6 +206,8 @@ def test_the_switch_is_off_and_one_port_returns_late_and_all_guests_keep_their_p
     status = cluster.get("n1", f"/nodes/n1/qemu/{BUSY}/status/current")
     assert status["qmpstatus"] == "paused" and "because n1 has no majority" in json.dumps(status)
     assert "paused by HA" in cluster.fails("n1", "qm", "resume", str(BUSY))
+    assert f"VM {BUSY} is paused by HA" in cluster.run("n1", "qm", "list").stderr
+    cluster.until("n1", f"pvenode problems | grep -q 'HA has paused VM {BUSY}, CT {CONTAINER}'", 60)
     cluster.run_ok("n1", "sh", "-c", home.runs(OUTSIDE))
     cluster.run_ok("n1", "nft", "flush", "ruleset")
     home.signal_lrm("KILL")
@@ -163,6 +222,8 @@ def test_the_switch_is_off_and_one_port_returns_late_and_all_guests_keep_their_p
     returned_at = time.monotonic()
     cluster.until("n1", f"{home.runs(BUSY)} && {home.runs(CONTAINER)}", 60)
     print(f"the guests run {time.monotonic() - returned_at:.1f} s after their node's return")
+    client.sql("commit")  # its transaction has outlasted the pause
+    assert connect().sql("select count(*) from rows") == ["1001"]
     home.until_protected()
     assert home.processes() == before and home.container.answers()
     cluster.run_ok("n1", "pvesr", "verify", f"{BUSY}-0")
@@ -213,6 +274,51 @@ def test_a_paused_node_reboots_in_order(home: Home) -> None:
     home.until_rebooted()
     print(f"the reboot took {time.monotonic() - began:.0f} s")
     assert resets(home.cluster) == before
+
+
+def test_a_paused_node_that_loses_its_power_loses_no_data(home: Home) -> None:
+    cluster, second = home.cluster, home.cluster.pid("n2", SECOND)
+    home.container.sh("echo flushed >/root/note; sync")
+    home.switch_off()
+    cluster.until("n1", ARE_FROZEN, SLOW_S)
+    home.lab.cut("n1")
+    home.lab.power("n1")
+    cluster.until("n1", "systemctl -q is-active pve-ha-lrm", 180)
+    assert cluster.run("n1", "sh", "-c", f"{home.runs(BUSY)} || {home.runs(CONTAINER)}").returncode
+    home.lab.heal()
+    home.until_protected()
+    assert home.container.sh("cat /root/note") == "flushed" and cluster.pid("n2", SECOND) == second
+    cluster.run_ok("n1", "pvesr", "verify", f"{BUSY}-0")
+    assert "reset-by-watchdog" not in home.problems()
+
+
+@pytest.mark.parametrize("units", ["pve-ha-lrm", "pvedaemon", "pvedaemon pve-ha-lrm"])
+def test_a_restart_of_a_daemon_keeps_the_pause(home: Home, units: str) -> None:
+    cluster, before = home.cluster, home.processes()
+    home.switch_off()
+    cluster.until("n1", ARE_FROZEN, SLOW_S)
+    began = time.monotonic()
+    cluster.run_ok("n1", "systemctl", "restart", *units.split(), timeout_s=300)
+    print(f"the restart of {units} took {time.monotonic() - began:.1f} s")
+    time.sleep(SLOW_S)  # a reset would come by itself
+    cluster.run_ok("n1", "sh", "-c", ARE_FROZEN)
+    home.lab.heal()
+    home.until_protected()
+    assert home.processes() == before
+
+
+def test_systemd_stops_a_paused_container_without_a_thaw(home: Home) -> None:
+    cluster, before = home.cluster, resets(home.cluster)
+    home.switch_off()
+    cluster.until("n1", ARE_FROZEN, SLOW_S)
+    unit = f"pve-container-{CONTAINER}.service"
+    began = time.monotonic()
+    cluster.run_ok("n1", "systemctl", "stop", unit, timeout_s=120)
+    print(f"the stop took {time.monotonic() - began:.1f} s")
+    assert "timed out" not in cluster.run_ok("n1", "journalctl", "--boot", "--unit", unit)
+    home.lab.heal()
+    home.until_protected()
+    assert resets(cluster) == before
 
 
 def test_a_rescue_resumes_the_paused_guests(home: Home) -> None:
