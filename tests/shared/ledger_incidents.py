@@ -84,7 +84,11 @@ class Incidents(User):
         for vmid, owner in (await self._api.owners()).items():
             seen = self._reader.guests[vmid]
             copies = (each["copy"] for each in seen.entries if "copy" in each)
-            newest = [e for e in copies if (e["kind"], e["origin"], e["node"]) == ("replica", "job", node)]
+            replicas = [each for each in copies if (each["kind"], each["node"]) == ("replica", node)]
+            # The rescue also uses what a deleted job has left.
+            newest = [
+                each for origin in ("job", "former-job") for each in replicas if each["origin"] == origin
+            ]
             if owner == node != seen.node and newest:
                 self._note_switch(vmid, newest[0])
 

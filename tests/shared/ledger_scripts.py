@@ -68,6 +68,10 @@ FAULTS = {
         create; replicate; switch-off node=n2; move-disk key=scsi1 storage=second; write; rescue; switch-on
         replicate
     """,
+    "a rescue with a deleted job's replica keeps the history in the absent disks": """
+        create two=0; replicate rules=3; write; replicate; write; fail-over; write; migrate to=n3; switch-on
+        delete-job keep=1; write; rescue node=n1; switch-on; pass-time
+    """,
     "a rescue tells two guests with one id apart": """
         create two=0; replicate; switch-off node=n2; destroy; create two=0; rescue; switch-on; replicate
     """,
