@@ -225,6 +225,7 @@ def test_a_rescue_ends_the_pause_while_another_node_is_between_its_reset_and_its
         pytest.param(26005, Shape(pauses=True, ports=True, nodes=5, guests=6), id="armed with an old place"),
         pytest.param(26705, Shape(agents=True, virtual=True), id="a suspended manager's fence agent"),
         pytest.param(32120, Shape(pauses=True, replicas=True), id="a short lease ends in a quiet time"),
+        pytest.param(46876, Shape(pauses=True, replicas=True), id="a replica becomes young enough"),
     ],
 )
 def test_rare_walks(seed: int, shape: Shape) -> None:

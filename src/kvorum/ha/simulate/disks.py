@@ -122,9 +122,10 @@ class Disks:
     def _is_too_old(self, sid: str, at: float) -> bool:
         return sid == self._limited and self._written_at - at >= MAX_AGE_SECONDS
 
-    def coverage(self) -> frozenset[tuple[str, str]]:
-        """Returns a (resource id, node) pair for each complete replica."""
-        return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
+    def coverage(self) -> frozenset[tuple[str, str, bool]]:
+        """Returns the resource id and the node of each complete replica, and whether it is too old."""
+        copies = ((sid, node, at) for sid in self.volumes for node, at in self.copies(sid).items())
+        return frozenset((sid, node, self._is_too_old(sid, at)) for sid, node, at in copies)
 
     def has_data_on(self, sid: str, members: Collection[str]) -> bool:
         """Returns whether any node in ``members`` has the guest's disks or a replica that HA may use.
